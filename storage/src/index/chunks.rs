@@ -2,8 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use heed::RoTxn;
+use smallvec::SmallVec;
 
 use super::keys::{Key, unordered};
 use super::packs::PackId;
@@ -34,8 +38,8 @@ pub struct ChunkRecord {
     pub last_ts: i64,
     /// The range of the blocks' contiguous gzip members in the pack.
     pub text: Extent,
-    /// The blocks, in the order in which they are stored.
-    pub blocks: Vec<BlockRecord>,
+    /// The blocks, in the order in which they are stored. Most chunks have one, which then needs no allocation.
+    pub blocks: SmallVec<BlockRecord, 1>,
     /// The range of the chunk's columns in the columns area.
     pub columns: Extent,
     /// The range of the chunk's Bloom filter in the filters area. The length is 0 if there is no filter.
@@ -68,13 +72,36 @@ pub struct BlockRecord {
 struct ChunkValue {
     last_ts: i64,
     text: Extent,
-    blocks: Vec<BlockRecord>,
+    blocks: StoredBlocks,
     columns: Extent,
     filter: Extent,
     entries: u64,
     xor: u128,
     text_bytes: u64,
 }
+
+/// It is encoded like a `Vec`.
+#[derive(Debug, PartialEq)]
+struct StoredBlocks(SmallVec<BlockRecord, 1>);
+
+impl Encode for StoredBlocks {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        self.0[..].encode(encoder)
+    }
+}
+
+impl<C> Decode<C> for StoredBlocks {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let mut blocks = SmallVec::new();
+
+        for _ in 0..u64::decode(decoder)? {
+            blocks.push(BlockRecord::decode(decoder)?);
+        }
+        Ok(StoredBlocks(blocks))
+    }
+}
+
+bincode::impl_borrow_decode!(StoredBlocks);
 
 impl codec::Value for ChunkValue {
     const NAME: &'static str = "chunk";
@@ -100,7 +127,7 @@ pub(super) fn put(
     let value = ChunkValue {
         last_ts: chunk.last_ts,
         text: chunk.text,
-        blocks: chunk.blocks.clone(),
+        blocks: StoredBlocks(chunk.blocks.clone()),
         columns: chunk.columns,
         filter: chunk.filter,
         entries: chunk.digest.count,
@@ -238,7 +265,7 @@ pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<ChunkRecord, IndexError
         number: u32::from_be_bytes(std::array::from_fn(|n| tail[24 + n])),
         last_ts: value.last_ts,
         text: value.text,
-        blocks: value.blocks,
+        blocks: value.blocks.0,
         columns: value.columns,
         filter: value.filter,
         digest: Digest { count: value.entries, xor: value.xor },
@@ -251,7 +278,7 @@ mod tests {
     use proptest::collection::vec;
     use proptest::prelude::{any, prop_assert_eq, proptest};
 
-    use super::{BlockRecord, ChunkRecord, ChunkValue, Extent, decode, of_stream, put};
+    use super::{BlockRecord, ChunkRecord, ChunkValue, Extent, StoredBlocks, decode, of_stream, put};
     use crate::entry::Digest;
     use crate::index::codec::tests::{check, check_junk};
     use crate::index::env::Env;
@@ -269,8 +296,12 @@ mod tests {
                 let [member_bytes, text_bytes, column_bytes, entries] = counts;
                 BlockRecord { member_bytes, text_bytes, column_bytes, entries, first_ts, last_ts }
             });
+            let (config, blocks) = (bincode::config::standard(), StoredBlocks(blocks.collect()));
+            let as_vector = bincode::encode_to_vec(blocks.0.to_vec(), config).unwrap();
+
+            prop_assert_eq!(bincode::encode_to_vec(&blocks, config).unwrap(), as_vector);
             check(&ChunkValue {
-                last_ts, text: extent(0), blocks: blocks.collect(), columns: extent(2), filter: extent(4),
+                last_ts, text: extent(0), blocks, columns: extent(2), filter: extent(4),
                 entries: numbers[6], xor, text_bytes: numbers[7],
             });
         }
@@ -366,14 +397,15 @@ mod tests {
             first_ts,
             last_ts,
             text: Extent { offset: 1, length: 2 },
-            blocks: vec![BlockRecord {
+            blocks: [BlockRecord {
                 member_bytes: 1,
                 text_bytes: 5,
                 column_bytes: 3,
                 entries: 2,
                 first_ts,
                 last_ts,
-            }],
+            }]
+            .into(),
             columns: Extent { offset: 3, length: 4 },
             filter: Extent::default(),
             digest: Digest { count: 2, xor: 9 },

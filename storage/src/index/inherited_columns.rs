@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use super::{ChunkRecord, DayIndex, IndexError, NewPack, PackId, PackStatus, TimeRange};
-use crate::columns::{ColumnKey, StripeReader, StripeWriter, is_striped};
+use crate::columns::{ColumnKey, StripeReader, StripeWriter, is_striped, is_table};
 use crate::stream::StreamId;
 
 /// The column files and the chunks of packs that are about to be replaced.
@@ -20,7 +20,7 @@ impl DayIndex {
     pub(super) fn source_columns(&self, sources: &[PackId]) -> SourceColumns {
         let stored = if sources.is_empty() { Vec::new() } else { self.columns().list() };
         let mut files: Vec<_> = stored.iter().filter_map(|file| file.pack.zip(file.key())).collect();
-        files.retain(|(pack, key)| sources.contains(pack) && *key != ColumnKey::PAGES);
+        files.retain(|(pack, key)| sources.contains(pack) && *key != ColumnKey::PAGES && !is_table(*key));
 
         // The chunks of an unknown source might overlap any other.
         let is_unknown = |id: &PackId| {

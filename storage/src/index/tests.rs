@@ -36,14 +36,15 @@ fn chunk(pack: u128, number: u32, first: i64, last: i64) -> ChunkRecord {
         first_ts: at(first),
         last_ts: at(last),
         text: Extent { offset: u64::from(number) * 100, length: 100 },
-        blocks: vec![BlockRecord {
+        blocks: [BlockRecord {
             member_bytes: 100,
             text_bytes: 300,
             column_bytes: 9,
             entries: 3,
             first_ts: at(first),
             last_ts: at(last),
-        }],
+        }]
+        .into(),
         columns: Extent { offset: 0, length: 9 },
         filter: Extent::default(),
         digest: Digest { count: 3, xor: 1 },

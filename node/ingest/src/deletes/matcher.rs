@@ -9,7 +9,6 @@ use grapevine_base::pushdown::{self, compile, matches};
 use grapevine_logql::formats;
 use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::pipeline::{Options, Pipeline, StreamPipeline, Wanted};
-use grapevine_logql::service::value_in;
 use grapevine_storage::entry::EntryRef;
 use grapevine_storage::index::Matcher;
 use grapevine_storage::pack::{ChunkEntry, DeletePredicate, StreamDecision, StreamEntry};
@@ -137,11 +136,6 @@ impl Deletion {
     /// Whether the deletion's selector matches a stream.
     pub fn selects(&self, labels: &Labels) -> bool {
         matches(&self.selector, labels)
-    }
-
-    /// Like `selects`, for the labels of a stream in the index.
-    pub fn selects_pairs(&self, labels: &[(&str, &str)]) -> bool {
-        self.selector.iter().all(|matcher| matcher.matches(value_in(labels, &matcher.name).unwrap_or("")))
     }
 
     /// Prepares the deletion for one stream.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use foldhash::fast::RandomState;
-use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128_with_seed};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed, xxh3_128_with_seed};
 
 use super::block::{Column, LazyBlock, Loaded};
 use super::classes::RowClasses;
@@ -103,24 +103,38 @@ impl ColumnPlan {
         xxh3_128_with_seed(digests.as_flattened(), options.levels.as_deref().map_or(0, LevelSources::digest))
     }
 
-    /// A hash that is equal for streams whose lines of one level have the same outcome. It costs far less than starting on one.
+    /// A hash that is equal for streams in which equal columns have the same outcome, so that one [`StreamColumns`] serves all of
+    /// them. It costs far less than starting on a stream.
     pub fn stream_class(&self, labels: &[(&str, &str)], options: &Options) -> u128 {
         let pipeline: &Pipeline = self.goal.pipeline();
         let levels: Option<&LevelSources> = options.levels.as_deref();
-        let reads_any_label: bool = self.names.contains(SERVICE_LABEL)
-            || pipeline.search().is_some_and(|search| search.has_text || !search.fields.is_empty());
+        let mut hash = u128::from(levels.is_some()).wrapping_add(self.rules_digest(labels, options));
+        let mut add = |role: u64, (name, value): (&str, &str)| {
+            let seed: u64 = xxh3_64_with_seed(name.as_bytes(), role);
+            hash = hash.wrapping_add(xxh3_128_with_seed(value.as_bytes(), seed));
+        };
 
-        let own_level = levels.and_then(|levels| levels.of_labels(labels.iter().copied()));
-        let search_level = pipeline.search().and_then(|_| LevelReader::new(levels).of_pairs(labels));
-        let levels = [own_level.map(|level| ("", level)), search_level.map(|level| (" ", level.word()))];
-        let read = labels.iter().copied().filter(|(name, _)| reads_any_label || self.names.contains(*name));
+        labels.iter().filter(|(name, _)| self.names.contains(*name)).for_each(|label| add(0, *label));
+        if let Some(level) = levels.and_then(|levels| levels.of_labels(labels.iter().copied())) {
+            add(1, ("", level));
+        }
 
-        read.chain(levels.into_iter().flatten()).fold(
-            self.rules_digest(labels, options),
-            |hash, (name, value)| {
-                hash.wrapping_add(xxh3_128_with_seed(value.as_bytes(), xxh3_64(name.as_bytes())))
-            },
-        )
+        if let Some(search) = pipeline.search() {
+            search.tested_labels(labels).into_iter().for_each(|label| add(2, label));
+            if let Some(level) = LevelReader::new(levels).of_pairs(labels) {
+                add(3, ("", level.word()));
+            }
+        }
+
+        let services =
+            [pipeline.services(labels), pipeline.search().and_then(|search| search.services(labels))];
+        for services in services.iter().flatten() {
+            add(
+                4 + u64::from(services.has_units()) + u64::from(services.depends_on_lines()),
+                ("", services.name()),
+            );
+        }
+        hash
     }
 
     /// Starts on a stream with these labels.
@@ -193,10 +207,7 @@ impl<'p> StreamColumns<'p> {
 
     /// Whether the layout of a block can change the origin of a column.
     pub fn uses_layout(&self) -> bool {
-        let is_own =
-            |source: &&Source| source.is_level() || matches!(source, Source::Message | Source::Length);
-
-        !self.sources.iter().all(is_own)
+        !self.sources.iter().all(|source| source.is_never_shared())
     }
 
     /// The origin of each column in a block with this layout.

@@ -72,6 +72,11 @@ impl Source {
         matches!(self, Source::Level | Source::SearchLevel)
     }
 
+    /// Whether it has a column of its own in every block.
+    pub(super) fn is_never_shared(&self) -> bool {
+        self.is_level() || matches!(self, Source::Message | Source::Length)
+    }
+
     /// The name of the label that the value can become.
     pub(super) fn label(&self) -> Option<&str> {
         match self {

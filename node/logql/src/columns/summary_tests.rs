@@ -115,7 +115,10 @@ fn streams_share_a_class_unless_a_label_matters_to_the_query() {
         (r#"| __search__="level:error""#, ("host", "b"), true),
         (r#"| __search__="level:error""#, ("severity", "err"), false),
         (r#"| __search__="host:a""#, ("host", "b"), false),
-        (r#"| detected_service="x""#, ("unit", "b"), false),
+        (r#"| __search__="status:500 OR timeout""#, ("host", "b"), true),
+        (r#"| __search__="service:b""#, ("service_name", "b"), false),
+        (r#"| detected_service="x""#, ("service_name", "b"), false),
+        (r#"| detected_service="x""#, ("host", "b"), true),
     ] {
         let plan = ColumnPlan::of_leaf(&leaf(&volume(stages, "1h]"), true).unwrap()).unwrap();
         let class = |labels: &[(&str, &str)]| plan.stream_class(labels, &options(true));

@@ -105,6 +105,28 @@ impl SearchFilter {
         operators
     }
 
+    /// The labels of a stream that a term tests, and the former names of its service.
+    pub(crate) fn tested_labels<'l>(&self, labels: &[(&'l str, &'l str)]) -> Vec<(&'l str, &'l str)> {
+        let tested = labels.iter().filter(|(name, _)| {
+            self.fields.iter().map(String::as_str).chain([WORD]).any(|field| applies(field, name))
+        });
+
+        // `service:journal` finds the whole journal.
+        let value_of = |name: &str| value_in(labels, name);
+        let has_service: bool = self.fields.iter().any(|field| applies(field, SERVICE_TERMS[0]));
+        let former = has_service.then(|| former::names(&value_of)).into_iter().flatten();
+
+        tested.copied().chain(former.map(|name| (SERVICE_TERMS[0], name))).collect()
+    }
+
+    /// The services of a stream, if a term tests the service or the unit.
+    pub(crate) fn services(&self, labels: &[(&str, &str)]) -> Option<StreamServices> {
+        let is_derived =
+            |field: &String| SERVICE_TERMS.into_iter().chain([UNIT_TERM]).any(|name| applies(field, name));
+
+        self.fields.iter().any(is_derived).then(|| StreamServices::new(labels))
+    }
+
     /// Starts on a stream.
     pub(crate) fn for_stream(
         &self,
@@ -113,22 +135,12 @@ impl SearchFilter {
         formats: &Formats,
     ) -> StreamSearch<'_> {
         let levels = LevelReader::new(levels);
-        let tested = labels.iter().filter(|(name, _)| {
-            self.fields.iter().map(String::as_str).chain([WORD]).any(|field| applies(field, name))
-        });
-        let is_derived =
-            |field: &String| SERVICE_TERMS.into_iter().chain([UNIT_TERM]).any(|name| applies(field, name));
-
-        // `service:journal` finds the whole journal.
-        let value_of = |name: &str| value_in(labels, name);
-        let has_service: bool = self.fields.iter().any(|field| applies(field, SERVICE_TERMS[0]));
-        let former = has_service.then(|| former::names(&value_of)).into_iter().flatten();
-        let tested = tested.copied().chain(former.map(|name| (SERVICE_TERMS[0], name)));
+        let tested = self.tested_labels(labels).into_iter();
 
         StreamSearch {
             condition: &self.condition,
             words: self.words.as_ref(),
-            services: self.fields.iter().any(is_derived).then(|| StreamServices::new(labels)),
+            services: self.services(labels),
             labels: tested.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             generated: Vec::from_iter(
                 self.fields

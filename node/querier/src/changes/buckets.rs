@@ -5,7 +5,7 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode, impl_borrow_decode};
 
-/// Most messages of a quiet source have lines in no more intervals, and then need no allocation.
+/// Most messages of a low-volume source have lines in no more intervals, and then need no allocation.
 const FEW_MAX: usize = 12;
 
 /// Nodes send it as a list of all intervals.

@@ -18,6 +18,20 @@ const FREQUENT_ONE_IN: u64 = 64;
 /// A field with so few different numbers may use them as names, as with the number of a build.
 const FEW_NUMBERS_MAX: usize = 8;
 
+/// They are as large as the dictionaries of a block, so the streams of a merged block share them.
+#[derive(Default)]
+pub(super) struct Buffers {
+    /// The lines of each message code in the current rows. All are empty in between.
+    messages: Vec<Counts>,
+    /// The codes that have lines in `messages`.
+    used: Vec<u32>,
+    /// The lines of each code of a field. All are 0 in between.
+    lines: Vec<u64>,
+    /// The codes of the current field that have lines, and their numbers.
+    values: Vec<(u32, u64)>,
+    text: String,
+}
+
 /// Counts the rows of one stream.
 pub(super) struct Counter<'a> {
     pass: Pass,
@@ -25,29 +39,14 @@ pub(super) struct Counter<'a> {
     sources: StreamSources,
     /// That of the current rows.
     source: Source,
-    /// The lines of each message code in the current rows. All are empty in between.
-    messages: Vec<Counts>,
-    /// The codes that have lines in `messages`.
-    used: Vec<u32>,
-    /// The lines of each code of the current field.
-    values: Vec<u64>,
-    buffer: String,
+    buffers: &'a mut Buffers,
 }
 
 impl<'a> Counter<'a> {
-    pub(super) fn new(pass: Pass, labels: &'a [(&'a str, &'a str)]) -> Self {
+    pub(super) fn new(pass: Pass, labels: &'a [(&'a str, &'a str)], buffers: &'a mut Buffers) -> Self {
         let sources = StreamSources::new(labels);
 
-        Counter {
-            pass,
-            labels,
-            source: sources.stored().clone(),
-            sources,
-            messages: Vec::new(),
-            used: Vec::new(),
-            values: Vec::new(),
-            buffer: String::new(),
-        }
+        Counter { pass, labels, source: sources.stored().clone(), sources, buffers }
     }
 
     pub(super) fn add(&mut self, rows: &Rows, table: &mut Table) {
@@ -78,7 +77,7 @@ impl<'a> Counter<'a> {
     fn add_messages(&mut self, rows: &Rows, writer: &mut SourceWriter<'_>) {
         let Pass { period, buckets, detail, .. } = self.pass;
         let codes = rows.messages.codes();
-        self.messages.resize_with(rows.messages.distinct() as usize + 1, Counts::default);
+        self.buffers.messages.resize_with(rows.messages.distinct() as usize + 1, Counts::default);
 
         // From the last row on, so that the intervals of a message are allocated once.
         let (mut bucket, mut bucket_start) = (0, i64::MAX);
@@ -89,13 +88,13 @@ impl<'a> Counter<'a> {
                 bucket_start = period.bucket_start(bucket, buckets);
             }
 
-            let counts = &mut self.messages[codes[row] as usize];
+            let counts = &mut self.buffers.messages[codes[row] as usize];
             if counts.lines == 0 {
                 counts.last = time;
-                self.used.push(codes[row]);
+                self.buffers.used.push(codes[row]);
             }
 
-            let level = level_bit(rows.levels[row]);
+            let level = level_bit(rows.level(row));
             counts.lines += 1;
             counts.errors += u64::from(level > WARN_BIT);
             counts.levels |= level;
@@ -103,12 +102,12 @@ impl<'a> Counter<'a> {
             counts.buckets.add_line(bucket);
         }
 
-        for code in self.used.drain(..).rev() {
-            let counts = std::mem::take(&mut self.messages[code as usize]);
+        for code in self.buffers.used.drain(..).rev() {
+            let counts = std::mem::take(&mut self.buffers.messages[code as usize]);
 
             writer.counts.total.add(&counts);
             if code > 0 && detail != Detail::Lines {
-                writer.message(rows.messages.text(code, &mut self.buffer), counts);
+                writer.message(rows.messages.text(code, &mut self.buffers.text), counts);
             }
         }
     }
@@ -129,27 +128,37 @@ impl<'a> Counter<'a> {
     }
 
     fn add_field(&mut self, name: &str, values: &Values, selected: &[usize], writer: &mut SourceWriter<'_>) {
-        let codes = values.codes();
-        self.values.clear();
-        self.values.resize(values.distinct() as usize + 1, 0);
-        selected.iter().for_each(|row| self.values[codes[*row] as usize] += 1);
+        let codes: &[u32] = values.codes();
+        let Buffers { lines, values: used, .. } = self.buffers;
+        lines.resize(lines.len().max(values.distinct() as usize + 1), 0);
+        used.clear();
+
+        for code in selected.iter().map(|row| codes[*row]).filter(|code| *code > 0) {
+            used.extend((lines[code as usize] == 0).then_some((code, 0)));
+            lines[code as usize] += 1;
+        }
+        used.iter_mut().for_each(|(code, own)| *own = std::mem::take(&mut lines[*code as usize]));
+        if used.is_empty() {
+            return;
+        }
 
         if !is_identifier(name) {
             self.take_numbers(name, values, writer);
         }
 
-        let lines: u64 = self.values[1..].iter().sum();
+        let lines: u64 = self.buffers.values.iter().map(|(_, lines)| lines).sum();
         if lines == 0 {
             return;
         }
 
-        let is_varied = self.values.iter().filter(|lines| **lines > 0).count() as u64 > FREQUENT_ONE_IN;
+        let is_varied =
+            self.buffers.values.iter().filter(|(_, lines)| *lines > 0).count() as u64 > FREQUENT_ONE_IN;
         let lines_min = if is_varied { lines / FREQUENT_ONE_IN + 1 } else { 1 };
         writer.field(Scale::Text, name, |field| {
             field.lines += lines;
 
-            for (code, lines) in (0..).zip(&self.values).skip(1).filter(|(_, lines)| **lines >= lines_min) {
-                let text = values.text(code, &mut self.buffer);
+            for (code, lines) in self.buffers.values.iter().filter(|(_, lines)| *lines >= lines_min) {
+                let text = values.text(*code, &mut self.buffers.text);
                 if (1..=VALUE_BYTES_MAX).contains(&text.len()) && timestamp::length(text.as_bytes()).is_none()
                 {
                     field.add_value(text, *lines);
@@ -163,9 +172,11 @@ impl<'a> Counter<'a> {
         let mut scales = [[(0, 0.0); RANGES]; 2];
         let mut first: Vec<(u32, u64)> = Vec::new();
 
-        for (code, lines) in (0..).zip(&mut self.values).skip(1).filter(|(_, lines)| **lines > 0) {
+        for (code, lines) in &mut self.buffers.values {
+            let code: u32 = *code;
             let number = values.number(code).map(|number| (number, false));
-            let Some((number, has_unit)) = number.or_else(|| quantity(values.text(code, &mut self.buffer)))
+            let Some((number, has_unit)) =
+                number.or_else(|| quantity(values.text(code, &mut self.buffers.text)))
             else {
                 continue;
             };
@@ -192,7 +203,7 @@ impl<'a> Counter<'a> {
 
                     if scale == Scale::Number && first.len() <= FEW_NUMBERS_MAX {
                         for (code, lines) in &first {
-                            let text: &str = values.text(*code, &mut self.buffer);
+                            let text: &str = values.text(*code, &mut self.buffers.text);
                             if field.values.len() <= FEW_NUMBERS_MAX && text.len() <= VALUE_BYTES_MAX {
                                 field.add_value(text, *lines);
                             }

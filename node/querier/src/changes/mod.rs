@@ -371,8 +371,7 @@ impl<'a> Run<'a> {
             row.sample =
                 Some(String::from_utf8_lossy(&line[..line.len().min(SAMPLE_BYTES_MAX)]).into_owned());
             if has_name {
-                let has_field =
-                    |field: &&str| labels.parsed.iter().any(|(name, text)| name == field && !text.is_empty());
+                let has_field = |field: &&str| !labels.parsed.get(field).is_empty();
                 row.name = SENTENCE_FIELDS.iter().copied().find(has_field).unwrap_or_default().to_owned();
             }
         }

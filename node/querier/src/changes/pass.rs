@@ -12,13 +12,13 @@ use grapevine_storage::index::TimeRange;
 use super::counts::Period;
 use super::naming::marked;
 use crate::columns::ColumnWorker;
+use crate::columns::tables::{Batch, TableJob, read_tables};
 use crate::formats::rewrite::{checked_text, without_formats};
 use crate::request::memory::reserve_compiled;
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::scan::executor::{Job, drive};
-use crate::scan::scan_task::ScanTask;
 use crate::scan::{Scanner, Span};
 use crate::subquery::site::SiteSubquery;
 use crate::subquery::{Subquery, SubqueryContext, Taken};
@@ -32,7 +32,7 @@ pub(crate) trait CountingPass: Copy + Encode + Decode<()> + Send + Sync + 'stati
     type Table: Send + 'static;
     /// The wire format of part of a table.
     type Item: Encode + Decode<()> + Send + 'static;
-    type Job: Job<Local = (Scanner, ColumnWorker, Self::Table)>;
+    type Job: TableJob<Local = (Scanner, ColumnWorker, Self::Table)>;
 
     fn period(&self) -> Period;
 
@@ -52,8 +52,8 @@ pub(crate) trait CountingPass: Copy + Encode + Decode<()> + Send + Sync + 'stati
         memory: Reservation,
     ) -> Result<Self::Job, QueryError>;
 
-    /// The warning that the streams of some tasks call for.
-    fn warning(&self, _: &Querier, _: &[ScanTask], _now: i64) -> Option<String> {
+    /// The warning that the streams of a batch call for.
+    fn warning(&self, _: &Querier, _: &Batch, _now: i64) -> Option<String> {
         None
     }
 
@@ -118,11 +118,14 @@ impl<P: CountingPass> Subquery for PassSubquery<P> {
         let mut workers = querier.workers(|| (Scanner::new(), querier.column_worker(), pass.table(share)));
 
         let mut batches = querier.choose(context, &self.log.selector, job.filter(), job.parsed_labels())?;
-        while let Some(tasks) = batches.next(pass.span(), diagnostics).await? {
-            if let Some(text) = pass.warning(querier, &tasks, context.now) {
+        let empty = || Batch::new(job.table_use(), &querier.columns, &querier.packs);
+        while let Some(batch) = batches.next_with(pass.span(), empty(), diagnostics).await? {
+            if let Some(text) = pass.warning(querier, &batch, context.now) {
                 diagnostics.warnings.add(text);
             }
-            workers = drive(exec, &querier.packs, &job, tasks, workers, &mut diagnostics.warnings).await?;
+
+            let (tasks, idle) = read_tables(exec, &querier.packs, &job, batch, workers).await?;
+            workers = drive(exec, &querier.packs, &job, tasks, idle, &mut diagnostics.warnings).await?;
         }
         workers.iter().for_each(|(scanner, ..)| diagnostics.stats.merge(&scanner.stats));
 

@@ -9,7 +9,7 @@ use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 use grapevine_storage::index::Day;
 use grapevine_storage::scan::{LineFilter, ParsedLabel};
 
-use super::counter::Counter;
+use super::counter::{Buffers, Counter};
 use super::counts::{HISTORY_PERIODS_MAX, Period};
 use super::naming::unmarked;
 use super::pass::{CountingPass, PassSubquery};
@@ -18,6 +18,7 @@ use super::vocabulary::is_comparable;
 use crate::Querier;
 use crate::columns::ColumnWorker;
 use crate::columns::rows::{RowScan, WantedFields};
+use crate::columns::tables::{Batch, TableJob, TableTask, TableUse};
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::QueryError;
 use crate::scan::Scanner;
@@ -114,13 +115,13 @@ impl CountingPass for Pass {
     }
 
     /// Only the node that stores a stream knows its retention, which can differ between streams and between sites.
-    fn warning(&self, querier: &Querier, tasks: &[ScanTask], now: i64) -> Option<String> {
+    fn warning(&self, querier: &Querier, batch: &Batch, now: i64) -> Option<String> {
         let (retention, day) = (querier.deletes.retention(), Day::of(self.baseline_start?));
         let is_expired =
             |task: &ScanTask| retention.is_expired(&task.stream.tenant, &task.stream.labels, day, now);
         let text = "the baseline is outside the retention period of some streams; their lines may seem new";
 
-        tasks.iter().any(is_expired).then(|| text.to_owned())
+        batch.all_tasks().any(is_expired).then(|| text.to_owned())
     }
 
     fn items(found: PassResult) -> impl Iterator<Item = Self::Item> + Send {
@@ -202,10 +203,33 @@ impl Job for PassJob {
         (scanner, columns, result): &mut Self::Local,
     ) -> Result<Result<(), Unreadable>, QueryError> {
         let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
-        let mut counter = Counter::new(self.pass, &labels);
+        let mut buffers = Buffers::default();
+        let mut counter = Counter::new(self.pass, &labels, &mut buffers);
 
         self.scan.read((packs, task, fetched), scanner, columns, &mut |rows| {
             counter.add(rows, &mut result.table);
+            Ok(result.reserve()?)
+        })
+    }
+}
+
+impl TableJob for PassJob {
+    fn table_use(&self) -> TableUse {
+        self.scan.table_use()
+    }
+
+    fn read_table(
+        &self,
+        packs: &Packs,
+        table: TableTask,
+        (scanner, columns, result): &mut Self::Local,
+    ) -> Result<Vec<ScanTask>, QueryError> {
+        let mut buffers = Buffers::default();
+
+        self.scan.read_table((packs, table), scanner, columns, &mut |task, rows| {
+            let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
+
+            Counter::new(self.pass, &labels, &mut buffers).add(rows, &mut result.table);
             Ok(result.reserve()?)
         })
     }

@@ -127,10 +127,9 @@ impl BlockBuilder {
         let of_text = [key_of(&columns.names()[1]), *SHAPES];
         self.kinds = columns.into_kinds();
 
-        let stored_bytes: usize = if block.open.is_some() {
-            lines.text.len()
-        } else {
-            block.header.member_length as usize + block.column.len()
+        let stored_bytes: usize = match block.header.member_length {
+            0 => lines.text.len(),
+            bytes => bytes as usize + block.column.len(),
         };
         let bytes_max = 2 * SMALL_BYTES + stored_bytes / 100 * TEXT_PERCENT_MAX;
         built.retain(|(key, record)| record.len() <= bytes_max || !of_text.contains(key));

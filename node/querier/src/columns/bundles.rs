@@ -9,7 +9,7 @@ use grapevine_logql::reservation::Reservation;
 use grapevine_storage::columns::{ColumnKey, StripeReader, StripedChunk};
 use grapevine_storage::index::PackId;
 
-use super::cache::{ColumnCache, is_worth_prebuilding};
+use super::cache::{ColumnCache, has_bundles};
 use super::records::{BUNDLES, Records, find};
 use crate::scan::scan_task::ScanTask;
 
@@ -55,7 +55,7 @@ struct OpenBundles {
 impl Bundles {
     /// The bundle of each block of a task, if they were built.
     pub(super) fn of(&self, cache: &ColumnCache, task: &ScanTask) -> Option<Vec<Bundle>> {
-        let (packed, blocks) = task.chunk_blocks().filter(|(chunk, _)| is_worth_prebuilding(chunk))?;
+        let (packed, blocks) = task.chunk_blocks().filter(|(chunk, _)| has_bundles(chunk))?;
         let mut open = lock(&self.0);
 
         open.take_if(|open| open.pack != packed.pack);

@@ -13,7 +13,7 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_storage::columns::{ColumnKey, ColumnStore, StoredColumn};
 use grapevine_storage::index::{Day, Index, PackId};
 
-use super::records::{ERROR_SUMMARY, Records, SUMMARY};
+use super::records::{ERROR_SUMMARY, Records, SUMMARY, TABLE};
 use super::report::RowReason;
 use crate::scan::lru::Cache;
 use crate::scan::packs::Packs;
@@ -28,11 +28,15 @@ const CHUNK_BYTES_MIN: injected::Limit<u64> =
 /// prepare the log formats.
 const AVERAGE_CHUNK_BYTES_MIN: u64 = 32 << 10;
 
-/// In a pack with this much text, small chunks get bundles and summaries too, or every query would parse the quiet streams.
+/// In a pack with this much text, small chunks get columns too, or every query would parse the low-volume streams.
 const PREBUILT_PACK_BYTES_MIN: u64 = 64 << 10;
 
-/// In a chunk with more lines, finding their timestamps in the pack is a small part of the work.
-const QUIET_LINES_MAX: injected::Limit<u64> = injected::Limit { real: 256, simulated: 8 };
+/// The limits of a low-volume chunk. Larger ones would save little in a table, and take long to parse where that does not
+/// suffice.
+const LOW_VOLUME_LINES_MAX: injected::Limit<u64> = injected::Limit { real: 512, simulated: 8 };
+const LOW_VOLUME_BYTES_MAX: u64 = 64 << 10;
+/// A pack with fewer chunks has no table, which would only add a file.
+const TABLE_CHUNKS_MIN: injected::Limit<u32> = injected::Limit { real: 16, simulated: 2 };
 
 /// The memory for the columns of unflushed blocks.
 const UNFLUSHED_BYTES_MAX: usize = 32 << 20;
@@ -52,14 +56,24 @@ pub(super) fn is_worth_prebuilding(chunk: &PackedChunk) -> bool {
     is_worth_caching(chunk) || chunk.record.text_bytes >= PREBUILT_PACK_BYTES_MIN
 }
 
-/// Whether a chunk has so few lines that its bundles have a copy of their timestamps.
-pub(super) fn is_quiet(chunk: &PackedChunk) -> bool {
-    chunk.chunk.blocks.iter().map(|block| u64::from(block.entries)).sum::<u64>() <= QUIET_LINES_MAX.get()
+/// Whether a chunk belongs in the [table](super::tables) of its pack.
+pub(super) fn is_low_volume(packed: &PackedChunk) -> bool {
+    let PackedChunk { chunk, record, .. } = packed;
+
+    matches!(chunk.blocks[..], [only] if u64::from(only.entries) <= LOW_VOLUME_LINES_MAX.get())
+        && chunk.text_bytes + chunk.columns.length <= LOW_VOLUME_BYTES_MAX
+        && record.chunks >= TABLE_CHUNKS_MIN.get()
+        && is_worth_prebuilding(packed)
 }
 
-/// Whether a file has the summaries of a pack. They are small, and each chart of a long time range needs them.
+/// Whether a chunk gets bundles and summaries of levels of its own.
+pub(super) fn has_bundles(chunk: &PackedChunk) -> bool {
+    is_worth_prebuilding(chunk) && !is_low_volume(chunk)
+}
+
+/// Whether a file has the summaries or the table of a pack. Each chart of a long time range needs them.
 pub fn is_summary(file: &StoredColumn) -> bool {
-    file.has_key(*SUMMARY) || file.has_key(*ERROR_SUMMARY)
+    [*SUMMARY, *ERROR_SUMMARY, *TABLE].into_iter().any(|key| file.has_key(key))
 }
 
 pub(super) fn memory_bytes(records: &[(ColumnKey, Bytes)]) -> usize {
@@ -120,12 +134,12 @@ impl ColumnCache {
 
     /// Has the common columns of a task's pack built in the background, unless that needs a download, which costs money.
     pub(super) fn request(&self, packs: &Packs, task: &ScanTask) {
-        if let Some(chunk) = task.chunk() {
+        if let Some(chunk) = task.chunk().filter(|chunk| !is_low_volume(chunk)) {
             self.request_pack_of(packs, chunk);
         }
     }
 
-    /// The same for a chunk that lacks its summaries.
+    /// The same for a chunk that lacks its summaries, or its place in the table.
     pub(super) fn request_pack_of(&self, packs: &Packs, chunk: &PackedChunk) {
         let is_wanted =
             is_worth_prebuilding(chunk) && self.has_room() && !packs.is_remote_from(chunk.chunk.first_ts);
@@ -181,7 +195,7 @@ impl ColumnCache {
         self.count_written(chunk.pack, written);
     }
 
-    /// Extends the file of a pack's bundles, with the same handling of failures.
+    /// Extends the file of a pack's bundles or its table, with the same handling of failures.
     pub(super) fn write_bundles(&self, pack: PackId, write: impl FnOnce() -> io::Result<u64>) {
         let _writing = lock(&self.writing);
 

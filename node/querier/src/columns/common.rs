@@ -13,7 +13,7 @@ use super::records::{LAYOUT, Records, key_of};
 /// be nearly as large as its part of the pack.
 const VALUE_BYTES_PER_LINE_MAX: usize = 12;
 /// The limits of the fields in a bundle. Higher ones take more disk space and more time in the background.
-const FIELDS_MAX: usize = 128;
+pub(super) const FIELDS_MAX: usize = 128;
 const FIELD_BYTES_MAX: usize = 96 << 10;
 /// The distinct shapes of a block take at most this percentage of its text. With more, searching the text is nearly as fast.
 const SHAPES_PERCENT_MAX: usize = 50;

@@ -149,12 +149,12 @@ fn by_code(rows: &Rows) -> BTreeMap<(u32, &'static str, bool), Sum> {
                 && (has("action", |value| value == "login") || has("log_format", |value| value == "sshd"))
                 && has("client_ip", |value| value.parse().is_ok_and(|address| !is_local(address)));
 
-        let level: &'static str = rows.levels[row];
+        let level: &'static str = rows.level(row);
         let sum: &mut Sum = sums.entry((rows.messages.codes()[row], level, is_marked)).or_insert(Sum::NONE);
         sum.add_line(rows.timestamps[row]);
         sum.has_lower_levels |= !matches!(level, "error" | "critical" | "fatal");
         sum.is_severe |= matches!(level, "critical" | "fatal")
-            || rows.crashes.binary_search(&row).is_ok()
+            || rows.is_crash(row)
             || has("log_failure", |value| value == "true");
     }
     sums

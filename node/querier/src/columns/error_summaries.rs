@@ -1,7 +1,8 @@
 //! Counts the errors of a task by message, from a summary of each block where that suffices.
 //!
 //! The summaries of a pack have their own small file. A summary is the result of scanning the rows of its whole block, so
-//! both ways give the same counts. It is built in the background, or by the first query that misses it.
+//! both ways give the same counts. It is built in the background, or by the first query that misses it. A low-volume chunk
+//! has one only if the table of its pack does not decide its errors.
 
 use std::sync::Arc;
 
@@ -14,11 +15,12 @@ use grapevine_logql::{formats, search};
 use grapevine_storage::scan::LineFilter;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::cache::ColumnCache;
+use super::cache::{ColumnCache, is_low_volume};
 use super::error_counts::{ErrorCount, ErrorSums, FIELDS};
 use super::open_parts;
 use super::records::{ERROR_SUMMARY, Records};
 use super::rows::{RowScan, Rows, selects_all_lines};
+use super::tables::{TableTask, TableUse};
 use super::worker::ColumnWorker;
 use crate::formats::rewrite::search_stage;
 use crate::request::pipeline_options::OptionsOf;
@@ -140,6 +142,27 @@ impl ErrorScan {
 
     pub(crate) fn filter(&self) -> &LineFilter {
         &self.selected.filter
+    }
+
+    pub(crate) fn table_use(&self) -> TableUse {
+        self.selected.table_use()
+    }
+
+    /// Visits the errors of each task that a table decides, and returns the other tasks.
+    ///
+    /// # Errors
+    /// An error that ends the whole query.
+    pub(crate) fn read_table(
+        &self,
+        table: (&Packs, TableTask),
+        scanner: &mut Scanner,
+        worker: &mut ColumnWorker,
+        visit: &mut dyn FnMut(&ScanTask, &mut dyn Iterator<Item = ErrorCount<'_>>),
+    ) -> Result<Vec<ScanTask>, QueryError> {
+        self.selected.read_table(table, scanner, worker, &mut |task, rows| {
+            visit(task, &mut ErrorSums::of(rows).counts());
+            Ok(())
+        })
     }
 
     /// Visits the errors of a task if its summaries suffice, and returns whether they do.
@@ -292,7 +315,9 @@ impl ErrorScan {
 
     /// Whether the background work should build the summaries of a task. It leaves those of other formats alone.
     pub(super) fn lacks_summaries(&self, task: &ScanTask, worker: &mut ColumnWorker) -> bool {
-        self.cache.accepts_prebuilt(task) && self.load(task, worker).is_none() && self.all.has_bundles(task)
+        self.cache.accepts_prebuilt(task)
+            && self.load(task, worker).is_none()
+            && (task.chunk().is_some_and(is_low_volume) || self.all.has_bundles(task))
     }
 
     fn store(&self, task: &ScanTask, records: &[Bytes], worker: &mut ColumnWorker) {
@@ -337,11 +362,7 @@ impl ErrorScan {
 fn blocks_of(task: &ScanTask) -> impl Iterator<Item = ScanTask> {
     let (source, blocks) = &task.parts[0];
 
-    blocks.clone().map(|block| ScanTask {
-        parts: vec![(source.clone(), block..block + 1)],
-        stream: task.stream.clone(),
-        ..*task
-    })
+    blocks.clone().map(|block| task.part((source.clone(), block..block + 1), (task.first, task.last)))
 }
 
 /// Visits the messages of the selected rows.

@@ -46,6 +46,20 @@ impl Column for Decoded {
     }
 }
 
+/// Where a block gets what its records lack. A method returns `None` if its part is not available.
+pub(super) trait BlockSource {
+    fn decode(&self, record: &Bytes, rows: usize) -> Option<Values>;
+
+    fn timestamps(&self, _block: usize) -> Option<Vec<i64>> {
+        None
+    }
+
+    /// As [`LazyBlock::filter_lines`].
+    fn filter_lines(&self, _block: usize, _rows: Vec<usize>, _test: &mut LineTest<'_>) -> Option<Vec<usize>> {
+        None
+    }
+}
+
 /// What the blocks of a task that [is a run](ScanTask::is_run) share.
 pub(super) struct LazyTask<'a> {
     packs: &'a Packs,
@@ -79,19 +93,12 @@ impl<'a> LazyTask<'a> {
         }
     }
 
-    pub(super) fn blocks<'t>(&'t self, records: &'t [BlockRecords]) -> Vec<TaskBlock<'t, 'a>> {
+    pub(super) fn blocks<'t>(&'t self, records: &'t [BlockRecords]) -> Vec<RecordBlock<'t>> {
         let (source, range) = &self.task.parts[0];
         let times = source.times();
 
-        let block = |(number, (records, rows)): (usize, (&'t BlockRecords, usize))| TaskBlock {
-            task: self,
-            number,
-            records,
-            rows,
-            time_range: times[range.start + number],
-            columns: records.inputs.iter().map(|_| OnceCell::new()).collect(),
-            shapes: OnceCell::new(),
-            timestamps: OnceCell::new(),
+        let block = |(number, (records, rows)): (usize, (&'t BlockRecords, usize))| {
+            RecordBlock::new((self, number), records, rows, times[range.start + number])
         };
         records.iter().zip(self.task.block_entries()).enumerate().map(block).collect()
     }
@@ -99,10 +106,6 @@ impl<'a> LazyTask<'a> {
     /// Fails if a part was not available because the pack could not be read.
     pub(super) fn check(&self) -> Result<(), Unreadable> {
         self.failure.get().cloned().map_or(Ok(()), Err)
-    }
-
-    pub(super) fn decode(&self, record: &Bytes, rows: usize) -> Option<Values> {
-        self.buffers.borrow_mut().0.codec.decode(record, rows).ok()?
     }
 
     fn read<T>(
@@ -132,9 +135,33 @@ impl<'a> LazyTask<'a> {
     }
 }
 
-/// One block of a task. A record that cannot be decoded is not available, so the lines decide.
-pub(super) struct TaskBlock<'t, 'a> {
-    task: &'t LazyTask<'a>,
+impl BlockSource for LazyTask<'_> {
+    fn decode(&self, record: &Bytes, rows: usize) -> Option<Values> {
+        self.buffers.borrow_mut().0.codec.decode(record, rows).ok()?
+    }
+
+    fn timestamps(&self, block: usize) -> Option<Vec<i64>> {
+        self.read(block, false, |block, builder, _| builder.lines.timestamps(block))
+    }
+
+    fn filter_lines(
+        &self,
+        block: usize,
+        mut rows: Vec<usize>,
+        test: &mut LineTest<'_>,
+    ) -> Option<Vec<usize>> {
+        self.read(block, true, |block, builder, stats| {
+            builder.lines.begin(block, stats)?;
+            builder.lines.inflate(block, stats)?;
+            builder.lines.retain(&mut rows, self.filters, test);
+            Ok(rows)
+        })
+    }
+}
+
+/// A block that is read from its records. One that cannot be decoded is not available, so the lines decide.
+pub(super) struct RecordBlock<'t> {
+    source: &'t dyn BlockSource,
     number: usize,
     pub(super) records: &'t BlockRecords,
     rows: usize,
@@ -144,13 +171,35 @@ pub(super) struct TaskBlock<'t, 'a> {
     timestamps: OnceCell<Option<Vec<i64>>>,
 }
 
-impl TaskBlock<'_, '_> {
+impl<'t> RecordBlock<'t> {
+    pub(super) fn new(
+        (source, number): (&'t dyn BlockSource, usize),
+        records: &'t BlockRecords,
+        rows: usize,
+        time_range: (i64, i64),
+    ) -> Self {
+        RecordBlock {
+            source,
+            number,
+            records,
+            rows,
+            time_range,
+            columns: records.inputs.iter().map(|_| OnceCell::new()).collect(),
+            shapes: OnceCell::new(),
+            timestamps: OnceCell::new(),
+        }
+    }
+
+    pub(super) fn decode(&self, record: &Bytes) -> Option<Values> {
+        self.source.decode(record, self.rows)
+    }
+
     fn view(&self, origin: &Origin, record: &Bytes) -> Option<View<Decoded>> {
-        Some(origin.view(Some(Decoded(self.task.decode(record, self.rows)?)), self.rows))
+        Some(origin.view(Some(Decoded(self.decode(record)?)), self.rows))
     }
 }
 
-impl LazyBlock for TaskBlock<'_, '_> {
+impl LazyBlock for RecordBlock<'_> {
     type Column = View<Decoded>;
 
     fn rows(&self) -> usize {
@@ -164,7 +213,7 @@ impl LazyBlock for TaskBlock<'_, '_> {
     fn timestamps(&self) -> Option<&[i64]> {
         let read = || match self.records.get_or_read(*TIMESTAMPS) {
             Some(record) => decode_timestamps(&record, self.rows).ok(),
-            None => self.task.read(self.number, false, |block, builder, _| builder.lines.timestamps(block)),
+            None => self.source.timestamps(self.number),
         };
 
         self.timestamps.get_or_init(read).as_deref().filter(|timestamps| timestamps.len() == self.rows)
@@ -193,12 +242,7 @@ impl LazyBlock for TaskBlock<'_, '_> {
         self.shapes.get_or_init(|| self.view(&Origin::OWN, &self.records.get_or_read(*SHAPES)?)).as_ref()
     }
 
-    fn filter_lines(&self, mut rows: Vec<usize>, test: &mut LineTest<'_>) -> Option<Vec<usize>> {
-        self.task.read(self.number, true, |block, builder, stats| {
-            builder.lines.begin(block, stats)?;
-            builder.lines.inflate(block, stats)?;
-            builder.lines.retain(&mut rows, self.task.filters, test);
-            Ok(rows)
-        })
+    fn filter_lines(&self, rows: Vec<usize>, test: &mut LineTest<'_>) -> Option<Vec<usize>> {
+        self.source.filter_lines(self.number, rows, test)
     }
 }

@@ -11,7 +11,6 @@ mod common;
 pub(crate) mod error_counts;
 pub(crate) mod error_summaries;
 mod lazy;
-mod level_cells;
 mod lines;
 mod open_parts;
 pub mod prebuild;
@@ -21,6 +20,8 @@ pub(crate) mod result_cache;
 pub(crate) mod rows;
 mod summaries;
 mod summary_files;
+mod table_scan;
+pub(crate) mod tables;
 pub mod unflushed;
 mod worker;
 
@@ -28,13 +29,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use grapevine_base::runtime::budget;
-use grapevine_logql::ast::Stage;
+use grapevine_logql::ast::{RangeOp, Stage};
 use grapevine_logql::columns::{ColumnPlan, RowsNeeded};
 use grapevine_logql::plan::Leaf;
 use grapevine_logql::range::Accumulator;
 use grapevine_logql::reservation::Reservation;
 use grapevine_logql::search;
-use grapevine_storage::columns::Codec;
 use grapevine_storage::scan::LineFilter;
 
 use self::bundles::Bundles;
@@ -44,7 +44,6 @@ use self::lines::TextFilters;
 use self::records::{BlockRecords, Needs, SHAPES};
 pub(crate) use self::report::ColumnReport;
 use self::report::RowReason;
-pub(crate) use self::summaries::PlainBlocks;
 pub(crate) use self::worker::ColumnWorker;
 use super::Querier;
 use super::request::pipeline_options::OptionsOf;
@@ -74,6 +73,8 @@ pub(crate) struct ColumnScan {
     filter: Option<LineFilter>,
     /// Whether the query requires text by which Bloom filters may exclude chunks.
     has_literal: bool,
+    /// Whether the result depends on the order of lines with the same timestamp, which is that of their streams.
+    depends_on_order: bool,
     cache: Arc<ColumnCache>,
     bundles: Bundles,
     packs: Arc<Packs>,
@@ -120,6 +121,10 @@ impl ColumnScan {
                 ColumnScan {
                     filter: has_filters.then(|| filter.clone()),
                     has_literal: scan.has_literal || filter.has_demands(),
+                    depends_on_order: matches!(
+                        leaf.op,
+                        RangeOp::FirstOverTime | RangeOp::LastOverTime | RangeOp::RateCounter
+                    ),
                     ..scan
                 }
             }
@@ -143,6 +148,7 @@ impl ColumnScan {
                 .any(|text| !search::required(text).is_empty()),
             words: WordFilter::of(stages).map(Arc::new),
             filter: None,
+            depends_on_order: false,
             cache: querier.columns.clone(),
             bundles: Bundles::default(),
             packs: querier.packs.clone(),
@@ -153,6 +159,11 @@ impl ColumnScan {
     /// Whether the query can use columns at all.
     pub(crate) fn is_planned(&self) -> bool {
         self.plan.is_ok()
+    }
+
+    /// Whether columns can determine the samples of a metric query.
+    pub(crate) fn aggregates(&self) -> bool {
+        self.plan.as_deref().is_ok_and(ColumnPlan::aggregates)
     }
 
     /// Whether the shapes of a task can stand in for its text in the query's line filters.
@@ -170,7 +181,7 @@ impl ColumnScan {
     /// The query has reached a limit.
     pub(crate) fn scan_cached(&self, task: &ScanTask, state: &mut ScanState<'_>) -> Result<bool, QueryError> {
         // The Bloom filter of a local chunk excludes a rare value sooner.
-        if self.has_literal && !self.packs.is_remote() || !task.is_sealed_run() {
+        if self.has_literal && !self.packs.is_remote() || !task.is_sealed_run() || task.candidates.is_some() {
             return Ok(false);
         }
 
@@ -199,13 +210,16 @@ impl ColumnScan {
         by_rows: &ByRows<'_>,
     ) -> Result<Result<(), Unreadable>, QueryError> {
         state.scanner.words.clone_from(&self.words);
+        if let Some(timestamps) = &task.candidates {
+            state.columns.report.table_blocks += 1;
+            return only_at(timestamps.to_vec(), task, state, by_rows);
+        }
         if self.plan.is_err() || task.is_sealed_run() || !task.is_run() {
             return self.scan_blocks((packs, task, fetched), state, by_rows);
         }
 
         // Other queries read too few of the lines of an open block to gain from columns.
-        let counts_all_lines =
-            self.plan.as_deref().is_ok_and(ColumnPlan::aggregates) && !self.has_line_filter;
+        let counts_all_lines: bool = self.aggregates() && !self.has_line_filter;
         let Some(parts) = span.filter(|_| counts_all_lines).and_then(|span| open_parts::of(task, span))
         else {
             state.columns.report.add_rows(RowReason::Head, 1);
@@ -245,10 +259,7 @@ impl ColumnScan {
             Ok(selected) => selected,
             Err(unreadable) => return Ok(Err(unreadable)),
         };
-        state.scanner.restrict_to(Some(timestamps));
-        let scanned = by_rows(&narrowed(task, blocks), state);
-        state.scanner.restrict_to(None);
-        scanned
+        only_at(timestamps, &narrowed(task, blocks), state, by_rows)
     }
 
     fn build_and_evaluate(
@@ -337,15 +348,8 @@ impl ColumnScan {
             stats,
         );
 
-        let may_match = |block: &BlockRecords| {
-            stream.may_match(|column, value| {
-                let input = &block.inputs[column];
-                input.is_missing()
-                    || input.record.as_ref().is_some_and(|record| Codec::may_contain(record, value))
-            })
-        };
         let blocks = Vec::from_iter(
-            task.blocks(records).into_iter().map(|block| may_match(block.records).then_some(block)),
+            task.blocks(records).into_iter().map(|block| block.records.may_match(stream).then_some(block)),
         );
 
         let passed = match state.sums.as_deref_mut().filter(|_| self.not_aggregated.is_none()) {
@@ -403,11 +407,29 @@ impl ColumnScan {
 
         let summarized = Some(report.summarized_blocks).filter(|blocks| *blocks > 0);
         let summarized = summarized.map(|blocks| format!("blocks counted from summaries: {blocks}"));
-        [Some(plan), self.plan.is_ok().then(|| report.to_string()), summarized]
+        let in_tables = Some(report.table_blocks).filter(|blocks| *blocks > 0);
+        let in_tables =
+            in_tables.map(|blocks| format!("blocks of low-volume streams in the tables of packs: {blocks}"));
+
+        [Some(plan), self.plan.is_ok().then(|| report.to_string()), summarized, in_tables]
             .into_iter()
             .flatten()
             .collect()
     }
+}
+
+/// Processes the lines of a task that have one of these sorted timestamps.
+fn only_at(
+    timestamps: Vec<i64>,
+    task: &ScanTask,
+    state: &mut ScanState<'_>,
+    by_rows: &ByRows<'_>,
+) -> Result<Result<(), Unreadable>, QueryError> {
+    state.scanner.restrict_to(Some(timestamps));
+    let scanned = by_rows(task, state);
+
+    state.scanner.restrict_to(None);
+    scanned
 }
 
 fn reserve(task: &ScanTask, needs: &Needs<'_>) -> Result<Reservation, QueryError> {

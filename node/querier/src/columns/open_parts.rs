@@ -47,13 +47,7 @@ pub(super) fn of(work: &ScanTask, span: Span) -> Option<Vec<OpenPart>> {
 
     let part = |(rows, block): (Range<usize>, BlockText)| OpenPart {
         is_stable: rows.len() >= ROWS_MIN.get(),
-        task: ScanTask {
-            stream: work.stream.clone(),
-            parts: vec![(Source::Open(Arc::new(block)), 0..1)],
-            first: times[rows.start],
-            last: times[rows.end - 1],
-            ..*work
-        },
+        task: work.part((Source::Open(Arc::new(block)), 0..1), (times[rows.start], times[rows.end - 1])),
     };
     is_whole.then(|| ranges.into_iter().zip(blocks).map(part).collect())
 }

@@ -14,9 +14,11 @@ use grapevine_storage::index::{DayIndex, IndexError, PackId, PackRecord, Snapsho
 use grapevine_storage::scan::LineFilter;
 
 use super::bundles::Bundles;
-use super::cache::{ColumnCache, is_worth_prebuilding};
-use super::error_summaries::ErrorScan;
+use super::cache::{ColumnCache, is_low_volume, is_worth_prebuilding};
+use super::error_summaries::{ALL_TIME, ErrorScan};
 use super::records::{BUNDLES, FORMER_BUNDLES, SUMMARY};
+use super::tables::build::{ReadJob, TableBuilder};
+use super::tables::{Batch, TableJob, TableTask, TableUse, read_tables};
 use super::worker::ColumnWorker;
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::QueryError;
@@ -25,8 +27,9 @@ use crate::scan::Scanner;
 use crate::scan::cancellation::is_cancelled;
 use crate::scan::executor::{Job, drive};
 use crate::scan::packs::Packs;
-use crate::scan::scan_task::{Fetched, ScanTask, Source, TaskStream, Unreadable};
+use crate::scan::scan_task::{Fetched, ScanTask, TaskStream, Unreadable};
 use crate::scan::stream_parts::PackedChunk;
+use crate::select::Collector;
 
 /// The bytes of blocks in one step.
 const STEP_BYTES: u64 = 4 << 20;
@@ -44,12 +47,16 @@ pub struct ColumnPrebuilder {
 /// The remaining work for one pack.
 #[derive(Debug)]
 pub struct PackColumns {
+    tenant: Arc<str>,
     job: Arc<BuildJob>,
     /// The next one is last.
     tasks: Vec<ScanTask>,
-    /// The summaries of errors are derived from the bundles, so they have a second pass over the same tasks.
+    table: Option<Box<TableBuilder>>,
+    /// The summaries of errors are derived from the bundles, so they have a second pass over all tasks.
     errors: Arc<ErrorJob>,
     error_tasks: Vec<ScanTask>,
+    /// Whether those still include the low-volume chunks that need no summaries.
+    has_unread_table: bool,
 }
 
 impl ColumnPrebuilder {
@@ -76,14 +83,31 @@ impl ColumnPrebuilder {
             let filter = LineFilter::new(&[]).expect("an empty filter is valid");
             let writer = Mutex::new(StripeWriter::new(day.columns().clone(), pack, *BUNDLES, record.chunks));
             let by_tenant = [(record.tenant.as_str().into(), options.clone())].into();
-            let errors =
-                Arc::new(ErrorJob { scan: ErrorScan::of_all(&cache, OptionsOf { by_tenant }), packs });
+            let errors = ErrorJob { scan: ErrorScan::of_all(&cache, OptionsOf { by_tenant }), packs };
             let job = BuildJob { cache, pack, bundles: Bundles::default(), writer, options, filter };
 
             let record = Arc::new(record);
             let mut tasks = day.read(|snapshot| tasks_of(snapshot, pack, &record))?;
             tasks.sort_by_key(|task| Reverse(task.chunk().map(|chunk| chunk.chunk.number)));
-            Ok(PackColumns { job: Arc::new(job), errors, error_tasks: tasks.clone(), tasks })
+            let error_tasks: Vec<ScanTask> = tasks.clone();
+
+            let low_volume: Vec<ScanTask> =
+                tasks.extract_if(.., |task| task.chunk().is_some_and(is_low_volume)).collect();
+            let has_unread_table: bool = !low_volume.is_empty();
+            let table = TableBuilder::new(
+                (day.columns(), &job.cache, &errors.packs),
+                low_volume,
+                job.options.clone(),
+            );
+            Ok(PackColumns {
+                tenant: record.tenant.as_str().into(),
+                job: Arc::new(job),
+                tasks,
+                table: table.map(Box::new),
+                errors: Arc::new(errors),
+                error_tasks,
+                has_unread_table,
+            })
         };
         self.exec.run(Lane::Disk, plan).await
     }
@@ -95,41 +119,86 @@ impl ColumnPrebuilder {
     /// As for a query.
     #[compile_once]
     pub async fn step(&self, pack: &mut PackColumns) -> Result<Option<u64>, QueryError> {
+        if let Some(table) = pack.table.take() {
+            return self.add_to_table(table, pack).await.map(Some);
+        }
         if pack.tasks.is_empty() {
-            return self.run(&pack.errors, &mut pack.error_tasks).await;
+            return self.summarize_errors(pack).await;
         }
 
-        let bytes: Option<u64> = self.run(&pack.job, &mut pack.tasks).await?;
+        let bytes: u64 = self.run(&pack.job, next_tasks(&mut pack.tasks)).await?;
         if pack.tasks.is_empty() {
             let job = pack.job.clone();
             self.exec
                 .run(Lane::Disk, move || job.cache.write_bundles(job.pack, || lock(&job.writer).flush()))
                 .await;
         }
-        Ok(bytes)
+        Ok(Some(bytes))
     }
 
-    /// Removes the next tasks, and runs a job on them.
+    async fn add_to_table(
+        &self,
+        mut table: Box<TableBuilder>,
+        pack: &mut PackColumns,
+    ) -> Result<u64, QueryError> {
+        let job = Arc::new(ReadJob(pack.job.filter.clone()));
+        let workers = vec![(Scanner::new(), Vec::new())];
+        let mut done =
+            drive(&self.exec, &self.packs, &job, table.next_tasks(), workers, &mut Warnings::default())
+                .await?;
+        let (scanner, members) = done.pop().expect("the executor returns every worker");
+
+        let cache: Arc<ColumnCache> = self.cache.clone();
+        pack.table = self.exec.run_scan(&pack.tenant, move || table.add(&cache, members)).await;
+        Ok(scanner.stats.compressed_bytes)
+    }
+
+    /// Low-volume chunks need no summaries if their table decides their errors.
+    async fn summarize_errors(&self, pack: &mut PackColumns) -> Result<Option<u64>, QueryError> {
+        if std::mem::take(&mut pack.has_unread_table) {
+            let tasks: Vec<ScanTask> = std::mem::take(&mut pack.error_tasks);
+            let mut batch = Batch::new(pack.errors.table_use(), &self.cache, &self.packs);
+            let group = move || {
+                tasks.into_iter().for_each(|task| batch.add(task));
+                batch
+            };
+            let batch: Batch = self.exec.run(Lane::Disk, group).await;
+            let workers = vec![(Scanner::new(), ColumnWorker::new(0))];
+
+            pack.error_tasks = read_tables(&self.exec, &self.packs, &pack.errors, batch, workers).await?.0;
+            pack.error_tasks.sort_by_key(|task| Reverse(task.chunk().map(|chunk| chunk.chunk.number)));
+        }
+
+        match next_tasks(&mut pack.error_tasks) {
+            tasks if tasks.is_empty() => Ok(None),
+            tasks => self.run(&pack.errors, tasks).await.map(Some),
+        }
+    }
+
+    /// Returns the bytes that a job has read.
     async fn run(
         &self,
         job: &Arc<impl Job<Local = (Scanner, ColumnWorker)>>,
-        remaining: &mut Vec<ScanTask>,
-    ) -> Result<Option<u64>, QueryError> {
-        let (mut tasks, mut bytes) = (Vec::new(), 0_u64);
-        while bytes < STEP_BYTES
-            && let Some(task) = remaining.pop()
-        {
-            bytes += task.block_bytes();
-            tasks.push(task);
-        }
-        if tasks.is_empty() {
-            return Ok(None);
-        }
-
+        tasks: Vec<ScanTask>,
+    ) -> Result<u64, QueryError> {
         let worker = (Scanner::new(), ColumnWorker::new(0));
         let done = drive(&self.exec, &self.packs, job, tasks, vec![worker], &mut Warnings::default()).await?;
-        Ok(Some(done.iter().map(|(scanner, _)| scanner.stats.compressed_bytes).sum()))
+
+        Ok(done.iter().map(|(scanner, _)| scanner.stats.compressed_bytes).sum())
     }
+}
+
+/// Removes the tasks of the next step.
+fn next_tasks(remaining: &mut Vec<ScanTask>) -> Vec<ScanTask> {
+    let (mut tasks, mut bytes) = (Vec::new(), 0_u64);
+
+    while bytes < STEP_BYTES
+        && let Some(task) = remaining.pop()
+    {
+        bytes += task.block_bytes();
+        tasks.push(task);
+    }
+    tasks
 }
 
 fn tasks_of(day: &Snapshot<'_>, pack: PackId, record: &Arc<PackRecord>) -> Result<Vec<ScanTask>, IndexError> {
@@ -140,27 +209,12 @@ fn tasks_of(day: &Snapshot<'_>, pack: PackId, record: &Arc<PackRecord>) -> Resul
     let mut tasks: Vec<ScanTask> = Vec::new();
     for id in day.places(pack)?.into_iter().map(|(id, _)| id).collect::<BTreeSet<_>>() {
         let Some(stream) = day.stream(&tenant, id)? else { continue };
-        let stream = Arc::new(TaskStream {
-            tenant: tenant.clone(),
-            id,
-            labels: stream.labels,
-            deletions: Vec::new(),
-            damaged: Vec::new(),
-        });
+        let stream = Arc::new(TaskStream::new(tenant.clone(), id, stream.labels));
+
         let own = day.chunks_of(&tenant, id, range)?.into_iter().filter(|chunk| chunk.pack == pack);
-        for chunk in
-            own.map(|chunk| PackedChunk { chunk, pack, record: record.clone() }).filter(is_worth_prebuilding)
-        {
-            let (first, last, blocks) =
-                (chunk.chunk.first_ts, chunk.chunk.last_ts, 0..chunk.chunk.blocks.len());
-            tasks.push(ScanTask {
-                stream: stream.clone(),
-                parts: vec![(Source::Packed(Arc::new(chunk)), blocks)],
-                first,
-                last,
-                is_spared: false,
-            });
-        }
+        let own =
+            own.map(|chunk| PackedChunk { chunk, pack, record: record.clone() }).filter(is_worth_prebuilding);
+        tasks.extend(own.filter_map(|chunk| ScanTask::of_chunk(&stream, chunk, ALL_TIME)));
     }
     Ok(tasks)
 }
@@ -269,5 +323,20 @@ impl Job for ErrorJob {
         (scanner, worker): &mut Self::Local,
     ) -> Result<Result<(), Unreadable>, QueryError> {
         Ok(self.scan.build((packs, task, fetched), self.scan.fingerprint(task), scanner, worker)?.map(drop))
+    }
+}
+
+impl TableJob for ErrorJob {
+    fn table_use(&self) -> TableUse {
+        TableUse::IfBuilt
+    }
+
+    fn read_table(
+        &self,
+        packs: &Packs,
+        table: TableTask,
+        (scanner, worker): &mut Self::Local,
+    ) -> Result<Vec<ScanTask>, QueryError> {
+        self.scan.read_table((packs, table), scanner, worker, &mut |_, _| {})
     }
 }

@@ -5,17 +5,18 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use grapevine_logql::columns::{Cells, ColumnPlan, Origin, RULES_VERSION, StreamColumns};
 use grapevine_logql::pipeline::Options;
-use grapevine_storage::columns::{ColumnKey, striped_key};
+use grapevine_storage::columns::{Codec, ColumnKey, striped_key, table_key};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::bundles::Bundle;
-use crate::scan::scan_task::ScanTask;
 
 pub(super) static TIMESTAMPS: LazyLock<ColumnKey> = LazyLock::new(|| key_of("timestamps"));
 pub(super) static LAYOUT: LazyLock<ColumnKey> = LazyLock::new(|| key_of("layout"));
 pub(super) static SHAPES: LazyLock<ColumnKey> = LazyLock::new(|| key_of("shapes of lines"));
 /// The file with all columns of a pack that were built in the background.
 pub(super) static BUNDLES: LazyLock<ColumnKey> = LazyLock::new(|| striped_key(key_of("common columns").0));
+/// The file with the columns of a pack's low-volume chunks.
+pub(super) static TABLE: LazyLock<ColumnKey> = LazyLock::new(|| table_key(key_of("table").0));
 /// The lines of a block by period and level. The record is empty if the block has no such summary.
 pub(super) static SUMMARY: LazyLock<ColumnKey> = LazyLock::new(|| key_of("counts by level"));
 /// The errors of a block by message.
@@ -57,10 +58,8 @@ impl<'p> Needs<'p> {
 
 impl Needs<'static> {
     /// The queries whose inputs each bundle has.
-    pub(super) fn of_bundle(task: &ScanTask, options: &Options, has_timestamps: bool) -> [Self; 2] {
-        let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
-
-        LEVEL_PLANS.each_ref().map(|plan| Needs::new(plan.stream(&labels, options), has_timestamps))
+    pub(super) fn of_bundle(labels: &[(&str, &str)], options: &Options, has_timestamps: bool) -> [Self; 2] {
+        LEVEL_PLANS.each_ref().map(|plan| Needs::new(plan.stream(labels, options), has_timestamps))
     }
 }
 
@@ -134,6 +133,20 @@ impl BlockRecords {
 
     pub(super) fn get(&self, key: ColumnKey) -> Option<Bytes> {
         find(&self.found, key)
+    }
+
+    pub(super) fn is_bundled(&self, key: ColumnKey) -> bool {
+        self.bundle.as_ref().is_some_and(|bundle| bundle.has(key))
+    }
+
+    /// Whether the block may have a row that passes, judged without decoding a column.
+    pub(super) fn may_match(&self, stream: &StreamColumns<'_>) -> bool {
+        stream.may_match(|column, value| {
+            let input: &Input = &self.inputs[column];
+
+            input.is_missing()
+                || input.record.as_ref().is_some_and(|record| Codec::may_contain(record, value))
+        })
     }
 
     /// The indexes of the inputs that lack their records.

@@ -37,6 +37,7 @@ impl fmt::Display for RowReason {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ColumnReport {
     pub(super) summarized_blocks: u64,
+    pub(super) table_blocks: u64,
     pub(super) cached_blocks: u64,
     pub(super) built_blocks: u64,
     row_blocks: BTreeMap<RowReason, u64>,
@@ -49,6 +50,7 @@ impl ColumnReport {
 
     pub(crate) fn merge(&mut self, other: &ColumnReport) {
         self.summarized_blocks += other.summarized_blocks;
+        self.table_blocks += other.table_blocks;
         self.cached_blocks += other.cached_blocks;
         self.built_blocks += other.built_blocks;
         other.row_blocks.iter().for_each(|(reason, blocks)| self.add_rows(*reason, *blocks));

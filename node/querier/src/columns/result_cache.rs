@@ -88,7 +88,7 @@ impl LeafResults {
         let is_injected = injected::is("caches-across-packs");
         let pack = if is_injected { 0 } else { chunk.pack.0 };
         [self.query, pack].iter().chain(&place).for_each(|number| hash.update(&number.to_le_bytes()));
-        // Hashing many small pieces is slow, and a quiet stream spans many windows.
+        // Hashing many small pieces is slow, and a low-volume stream spans many windows.
         let mut edges: Vec<u8> = Vec::with_capacity(1024);
         for (end, is_covered) in windows.division(task.first, task.last).filter(|_| !is_injected) {
             edges.extend(end.to_le_bytes());

@@ -14,7 +14,7 @@ use super::worker::ColumnWorker;
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::QueryError;
 use crate::scan::Scanner;
-use crate::scan::scan_task::{Fetched, ScanTask, add_tasks};
+use crate::scan::scan_task::{Fetched, ScanTask, TaskStream, add_tasks};
 use crate::scan::stream_parts::StreamParts;
 
 /// A query parses less unflushed data than this in a few milliseconds.
@@ -108,16 +108,10 @@ impl Round {
 
     fn add(&mut self, head: &Head) -> Result<(), QueryError> {
         let snapshot = head.snapshot(ALL_TIME.first, ALL_TIME.last);
-        let parts = StreamParts {
-            labels: head.labels.clone(),
-            sealed: snapshot.sealed,
-            open: snapshot.open,
-            packed: Vec::new(),
-            deletions: Vec::new(),
-            damaged: Vec::new(),
-        };
+        let stream = Arc::new(TaskStream::new(head.tenant.clone(), head.id, head.labels.clone()));
+        let mut parts = StreamParts { sealed: snapshot.sealed, open: snapshot.open, packed: Vec::new() };
         let mut tasks: Vec<ScanTask> = Vec::new();
-        add_tasks(&head.tenant, (head.id, parts), ALL_TIME, &mut tasks);
+        add_tasks(&stream, &mut parts, ALL_TIME, |task| tasks.push(task));
 
         for task in tasks.iter().filter(|task| task.is_run()) {
             match open_parts::of(task, ALL_TIME) {

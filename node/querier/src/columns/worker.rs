@@ -15,8 +15,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::builder::BlockBuilder;
 use super::bundles::{Bundle, Bundles};
-use super::cache::{ColumnCache, is_quiet, is_worth_caching, is_worth_prebuilding};
-use super::level_cells::KnownCells;
+use super::cache::{ColumnCache, is_worth_caching, is_worth_prebuilding};
 use super::open_parts;
 use super::records::{BUNDLES, BlockRecords, ERROR_SUMMARY, Needs, Records, find};
 use super::report::ColumnReport;
@@ -24,6 +23,7 @@ use super::summaries::KnownSeries;
 use super::summary_files::SummaryFiles;
 use crate::response::result::Stats;
 use crate::scan::cancellation::is_cancelled;
+use crate::scan::known_streams::KnownStreams;
 use crate::scan::packs::Packs;
 use crate::scan::scan_task::{Fetched, ScanTask, Source, Unreadable};
 use crate::scan::stored_blocks::StoredBlock;
@@ -69,7 +69,8 @@ impl OpenPack {
 pub(crate) struct ColumnWorker {
     pub(super) outcomes: Outcomes,
     pub(super) series: KnownSeries,
-    pub(super) cells: KnownCells,
+    /// The [class](grapevine_logql::columns::ColumnPlan::stream_class) of each stream, unless its lines are needed.
+    pub(super) classes: KnownStreams<Option<u128>>,
     pub(crate) report: ColumnReport,
     pack: Option<OpenPack>,
     summary_files: SummaryFiles,
@@ -84,10 +85,10 @@ impl ColumnWorker {
         ColumnWorker {
             outcomes,
             series: KnownSeries::default(),
-            cells: KnownCells::default(),
+            classes: KnownStreams::default(),
             report: ColumnReport::default(),
             pack: None,
-            summary_files: SummaryFiles::new(spare_bytes),
+            summary_files: SummaryFiles::default(),
             builder: None,
         }
     }
@@ -184,7 +185,7 @@ impl ColumnWorker {
         stats: &mut Stats,
     ) -> Result<(Vec<Records>, Vec<Records>), Unreadable> {
         let queries =
-            Needs::of_bundle(task, options, packs.is_remote() || task.chunk().is_some_and(is_quiet));
+            Needs::of_bundle(&Vec::from_iter(task.stream.labels.iter()), options, packs.is_remote());
         let blocks = task.stored_blocks(packs, fetched, true)?;
         let builder = self.builder();
 
@@ -213,7 +214,7 @@ impl ColumnWorker {
 
         cache.of_unflushed(id, *BUNDLES).or_else(|| {
             let block: StoredBlock = task.stored_blocks(packs, &Fetched::new(), true).ok()?.pop()?;
-            let queries = Needs::of_bundle(task, options, false);
+            let queries = Needs::of_bundle(&Vec::from_iter(task.stream.labels.iter()), options, false);
             let bundle =
                 self.builder().bundle(&block, &queries, options.levels.as_deref(), None, stats).ok()?;
 

@@ -10,7 +10,8 @@ use grapevine_storage::stream::StreamId;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::frontend::fan_out::FanOut;
-use crate::merge::log_query::{FoundLines, LogRequest, LogSubquery, in_items};
+use crate::merge::found_lines::{FoundLines, in_items};
+use crate::merge::log_query::{LogRequest, LogSubquery};
 use crate::request::memory::within_budget;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;

@@ -1,5 +1,6 @@
 //! The subquery that counts the errors of each service in one period on one shard.
 
+use std::cell::LazyCell;
 use std::ops::ControlFlow;
 
 use bincode::{Decode, Encode};
@@ -10,6 +11,7 @@ use grapevine_logql::ast::Stage;
 use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 use grapevine_storage::scan::LineFilter;
+use grapevine_storage::stream::StreamId;
 
 use super::surge::{HOUR, LOOKBACK};
 use super::table::{CLIENT_ERROR, Part, Table};
@@ -21,9 +23,11 @@ use crate::changes::table::Source;
 use crate::columns::ColumnWorker;
 use crate::columns::error_counts::ErrorCount;
 use crate::columns::error_summaries::ErrorScan;
+use crate::columns::tables::{TableJob, TableTask, TableUse};
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::QueryError;
 use crate::scan::executor::{Job, reserve_blocks};
+use crate::scan::known_streams::KnownStreams;
 use crate::scan::packs::Packs;
 use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::scan::{Scanner, Span, StoredLine};
@@ -38,7 +42,7 @@ pub(super) const TABLE_BYTES_MAX: usize = 32 << 20;
 pub(super) enum Detail {
     /// The time of its oldest line, which the index has. Each host gets that too.
     Age,
-    /// The messages that summaries have. Other blocks are skipped.
+    /// The messages that summaries and tables have. Other blocks are skipped.
     Summaries,
     Messages,
     Hosts,
@@ -59,12 +63,18 @@ pub(crate) type ErrorSubquery = PassSubquery<Pass>;
 #[derive(Debug)]
 pub(crate) struct ReservedTable {
     pub(super) table: Table,
+    /// The oldest time that the table has from each stream.
+    oldest: KnownStreams<i64>,
     memory: Reservation,
 }
 
 impl ReservedTable {
     pub(super) fn new(table_bytes: usize) -> Self {
-        ReservedTable { table: Table::new(table_bytes), memory: budget::reservation() }
+        ReservedTable {
+            table: Table::new(table_bytes),
+            oldest: KnownStreams::default(),
+            memory: budget::reservation(),
+        }
     }
 
     fn reserve(&mut self) -> Result<(), MemoryExhausted> {
@@ -115,7 +125,7 @@ impl CountingPass for Pass {
         Ok(PassJob { scan, span: self.span(), detail: self.detail, _memory: memory })
     }
 
-    fn items(ReservedTable { table, memory }: ReservedTable) -> impl Iterator<Item = Self::Item> + Send {
+    fn items(ReservedTable { table, memory, .. }: ReservedTable) -> impl Iterator<Item = Self::Item> + Send {
         runs(table.into_parts(), move |part| {
             let _reserved = &memory;
             part.bytes()
@@ -148,6 +158,10 @@ pub(crate) struct PassJob {
     _memory: Reservation,
 }
 
+fn sources_of(task: &ScanTask) -> StreamSources {
+    StreamSources::new(&Vec::from_iter(task.stream.labels.iter()))
+}
+
 impl PassJob {
     /// The host whose age a stream's lines tell, if this pass reads that.
     fn aged_host<'s>(&self, sources: &'s StreamSources) -> Option<&'s str> {
@@ -167,6 +181,14 @@ impl PassJob {
 
         if let Some(host) = self.aged_host(sources) {
             table.add_host(host, time);
+        }
+    }
+
+    /// Notes the first line of a task without deletions. Damaged lines still tell how old their service is.
+    fn add_task_time(&self, (id, first): (StreamId, i64), task: &ScanTask, result: &mut ReservedTable) {
+        if result.oldest.get(id).is_none_or(|oldest| first < oldest) {
+            result.oldest.insert(id, first);
+            self.add_line_time(&sources_of(task), first, &mut result.table);
         }
     }
 
@@ -235,15 +257,12 @@ impl Job for PassJob {
             return Ok(self.detail == Detail::Summaries);
         }
 
-        // Damaged lines still tell how old their service is.
-        let sources = StreamSources::new(&Vec::from_iter(task.stream.labels.iter()));
-        self.add_line_time(&sources, task.first, &mut result.table);
+        self.add_task_time((task.stream.id, task.first), task, result);
 
+        let sources = LazyCell::new(|| sources_of(task));
+        let mut add = |count: &ErrorCount<'_>| self.add(&sources, count, &mut result.table);
         let is_done: bool = self.detail == Detail::Age
-            || !task.needs_each_line()
-                && self
-                    .scan
-                    .read_summaries(task, columns, &mut |count| self.add(&sources, count, &mut result.table));
+            || !task.needs_each_line() && self.scan.read_summaries(task, columns, &mut add);
         result.reserve()?;
         Ok(is_done || self.detail == Detail::Summaries)
     }
@@ -255,7 +274,7 @@ impl Job for PassJob {
         fetched: &Fetched,
         (scanner, columns, result): &mut Self::Local,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        let sources = StreamSources::new(&Vec::from_iter(task.stream.labels.iter()));
+        let sources: StreamSources = sources_of(task);
 
         // The index also has the times of deleted lines.
         if self.is_oldest(&sources, task.first, &mut result.table) {
@@ -277,5 +296,30 @@ impl Job for PassJob {
         };
         result.reserve()?;
         Ok(read)
+    }
+}
+
+impl TableJob for PassJob {
+    fn table_use(&self) -> TableUse {
+        if self.detail == Detail::Age { TableUse::Never } else { self.scan.table_use() }
+    }
+
+    fn read_table(
+        &self,
+        packs: &Packs,
+        table: TableTask,
+        (scanner, columns, result): &mut Self::Local,
+    ) -> Result<Vec<ScanTask>, QueryError> {
+        table
+            .members()
+            .for_each(|(member, task)| self.add_task_time((member.stream, member.first), task, result));
+
+        let rest: Vec<ScanTask> =
+            self.scan.read_table((packs, table), scanner, columns, &mut |task, counts| {
+                let sources: StreamSources = sources_of(task);
+                counts.for_each(|count| self.add(&sources, &count, &mut result.table));
+            })?;
+        result.reserve()?;
+        Ok(rest)
     }
 }

@@ -21,11 +21,8 @@ pub(super) fn slices(task: ScanTask) -> Vec<ScanTask> {
     starts.dedup();
     let ends = starts.iter().skip(1).map(|next| next - 1).chain([task.last]);
     let empty = |(&first, last): (&i64, i64)| ScanTask {
-        stream: task.stream.clone(),
-        parts: Vec::new(),
-        first,
-        last,
-        ..task
+        is_spared: task.is_spared,
+        ..ScanTask::new(&task.stream, Default::default(), (first, last))
     };
     let mut slices: Vec<ScanTask> = starts.iter().zip(ends).map(empty).collect();
     let mut reads = 0;

@@ -50,7 +50,7 @@ impl Summarizer {
     fn cache_key(&self, task: &Task<'_>) -> Option<u64> {
         let parts = task.scan.parts.iter().map(|(source, blocks)| match source {
             Source::Packed(packed) => {
-                Some(fingerprint((packed.chunk.digest.xor, &packed.chunk.blocks, blocks)))
+                Some(fingerprint((packed.chunk.digest.xor, &packed.chunk.blocks[..], blocks)))
             }
             // A gzip member ends with the checksum and the length of its text.
             Source::Sealed(block) => {

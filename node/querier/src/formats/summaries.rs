@@ -54,7 +54,7 @@ impl Summaries {
         let mut formats: BTreeMap<Option<&Arc<str>>, Formats> = BTreeMap::new();
 
         let summarize = |line: &LogLine| {
-            let labels = borrowed(&line.labels.stream);
+            let labels = Vec::from_iter(line.labels.stream.iter());
             let tenant = self
                 .tenants
                 .iter()
@@ -67,7 +67,7 @@ impl Summaries {
                     .unwrap_or_default()
             });
 
-            summarizer.summarize(formats, &labels, &line.line, &borrowed(&line.labels.metadata))
+            summarizer.summarize(formats, &labels, &line.line, &Vec::from_iter(line.labels.metadata.iter()))
         };
         lines.iter().take_while(|_| !is_cancelled()).map(summarize).collect()
     }
@@ -81,15 +81,12 @@ impl Querier {
 
         let summarize = move || {
             let formats = source.zip(tenant).map(|(source, tenant)| source.with_summaries(&tenant));
-            let [stream, metadata] = [&labels.stream, &labels.metadata].map(|pairs| borrowed(pairs));
+            let [stream, metadata] =
+                [&labels.stream, &labels.metadata].map(|list| Vec::from_iter(list.iter()));
 
             let text: String = sentence(&formats.unwrap_or_default(), &stream, &line, &metadata);
             text[..text.floor_char_boundary(SENTENCE_BYTES_MAX)].to_owned()
         };
         self.env.exec.run(Lane::Scan, summarize).await
     }
-}
-
-fn borrowed(pairs: &[(String, String)]) -> Vec<(&str, &str)> {
-    pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
 }

@@ -11,6 +11,7 @@ use grapevine_logql::labels::Category;
 use grapevine_logql::parse::parse;
 use grapevine_logql::pipeline::{Options, Pipeline, StreamPipeline, Wanted};
 use grapevine_logql::quantity::format_bytes;
+use grapevine_logql::series::SeriesLabels;
 use grapevine_logql::value::{parse_bytes, parse_duration, parse_number};
 use serde_json::Value as Json;
 
@@ -116,16 +117,16 @@ struct Fields {
 pub fn fields_of(lines: &[LogLine], limit: usize) -> Result<BTreeMap<String, Field>, QueryError> {
     let parsers = [("json", pipeline(r#"{a="b"} | json"#)?), ("logfmt", pipeline(r#"{a="b"} | logfmt"#)?)];
     let mut fields = Fields { limit, fields: BTreeMap::new(), new_bytes: 0 };
-    let mut by_stream: BTreeMap<&[(String, String)], Vec<&LogLine>> = BTreeMap::new();
+    let mut by_stream: BTreeMap<&SeriesLabels, Vec<&LogLine>> = BTreeMap::new();
     lines.iter().for_each(|line| by_stream.entry(&line.labels.stream).or_default().push(line));
     for (stream, lines) in by_stream {
-        let labels: Vec<(&str, &str)> = stream.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
+        let labels: Vec<(&str, &str)> = stream.iter().collect();
         let mut parsers: Vec<(&'static str, StreamPipeline<'_>)> = parsers
             .iter()
             .map(|(name, stages)| (*name, stages.stream(&labels, &Options::default())))
             .collect();
         for line in lines {
-            for (name, value) in &line.labels.metadata {
+            for (name, value) in line.labels.metadata.iter() {
                 fields.add(name, value, None);
             }
             let by = parsers.iter_mut().find_map(|(parser, stages)| {
@@ -152,7 +153,7 @@ pub fn fields_of(lines: &[LogLine], limit: usize) -> Result<BTreeMap<String, Fie
 pub fn extracted_fields_of(lines: &[LogLine], limit: usize) -> Result<BTreeMap<String, Field>, QueryError> {
     let mut fields = Fields { limit, ..Fields::default() };
     for line in lines {
-        for (name, value) in &line.labels.metadata {
+        for (name, value) in line.labels.metadata.iter() {
             fields.add(name, value, None);
         }
         for (name, value) in line.labels.parsed.iter().filter(|(name, _)| !name.starts_with("__")) {
@@ -326,9 +327,8 @@ mod tests {
     }
 
     fn line(text: &str, metadata: &[(&str, &str)]) -> LogLine {
-        let pairs = |pairs: &[(&str, &str)]| pairs.iter().map(|(n, v)| ((*n).into(), (*v).into())).collect();
-        let labels =
-            LineLabels { stream: pairs(&[("app", "a")]), metadata: pairs(metadata), parsed: Vec::new() };
+        let pairs = |pairs: &[(&str, &str)]| pairs.iter().copied().collect();
+        let labels = LineLabels::new([pairs(&[("app", "a")]), pairs(metadata), pairs(&[])]);
         LogLine { timestamp: 1, line: text.as_bytes().to_vec(), labels: Arc::new(labels) }
     }
 

@@ -1,131 +1,81 @@
-//! Counts the lines of a stream's day while the index is read, from the index itself or from summaries. Creating scan tasks
-//! would take several times as long.
+//! Counts the lines of streams while they are selected, if the index suffices. For a low-volume stream, a scan task would cost as
+//! much again.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use grapevine_logql::leaf_scan::Fate;
-use grapevine_storage::index::{BlockRecord, StreamRef};
 
-use super::metric_job::{MetricJob, MetricWorker};
-use super::metric_query::LeafLocal;
-use crate::columns::PlainBlocks;
+use super::metric_query::{LeafJob, LeafLocal};
+use crate::columns::tables::Batch;
 use crate::response::error::QueryError;
-use crate::response::warnings::Warnings;
-use crate::scan::Edges;
-use crate::scan::packs::Packs;
-use crate::scan::scan_task::{Unreadable, count_packed, local_or};
+use crate::scan::scan_task::ScanTask;
 use crate::scan::stream_parts::PackedChunk;
-use crate::select::batches::InPlace;
+use crate::select::Collector;
 
-/// The maximum number of blocks of a stream's day whose timestamps are read in place. More are worth spreading over threads.
-const BLOCKS_READ_MAX: usize = 256;
-
-/// Counts the streams of one tenant whose chunks do not overlap.
+/// A batch of a metric query.
 pub(super) struct Counter {
-    job: Arc<MetricJob>,
-    packs: Arc<Packs>,
-    tenant: Arc<str>,
-    pub(super) worker: MetricWorker,
-    pub(super) warnings: Warnings,
-    /// The error that ends the query, if any.
-    pub(super) failed: Option<QueryError>,
-    /// Whether its streams will be selected again, so that it must be replaced.
-    pub(super) is_discarded: bool,
+    job: Arc<LeafJob>,
+    batch: Batch,
+    /// The result of the counted chunks, and their number.
+    counts: Result<LeafLocal, QueryError>,
+    chunks: usize,
 }
 
 impl Counter {
-    pub(super) fn new(
-        job: Arc<MetricJob>,
-        packs: Arc<Packs>,
-        tenant: Arc<str>,
-        worker: MetricWorker,
-    ) -> Self {
-        Counter {
-            job,
-            packs,
-            tenant,
-            worker,
-            warnings: Warnings::default(),
-            failed: None,
-            is_discarded: false,
-        }
+    pub(super) fn new(job: Arc<LeafJob>, batch: Batch, empty: LeafLocal) -> Self {
+        Counter { job, batch, counts: Ok(empty), chunks: 0 }
     }
 
-    fn count(
+    /// The tasks, and the result of the chunks that have none.
+    ///
+    /// # Errors
+    /// The query has reached a limit.
+    pub(super) fn finish(self) -> Result<(Batch, LeafLocal), QueryError> {
+        let mut counts: LeafLocal = self.counts?;
+
+        counts.scanner.stats.chunks += self.chunks as u64;
+        Ok((self.batch, counts))
+    }
+
+    fn count_chunks(
         &mut self,
-        stream: &StreamRef<'_>,
+        tenant: &str,
+        labels: &[(&str, &str)],
         chunks: &[PackedChunk],
-        is_one_of_many: bool,
     ) -> Result<bool, QueryError> {
-        let span = self.job.rows.span;
-        let is_wanted = |block: &BlockRecord| span.overlaps(block.first_ts, block.last_ts);
-        let wanted: Vec<(&PackedChunk, Range<usize>)> = chunks
-            .iter()
-            .filter_map(|chunk| {
-                let blocks = &chunk.chunk.blocks;
-                Some((chunk, blocks.iter().position(is_wanted)?..blocks.iter().rposition(is_wanted)? + 1))
-            })
-            .collect();
-        if wanted.is_empty() || !chunks.is_sorted_by(|one, next| one.chunk.last_ts < next.chunk.first_ts) {
+        let (job, Ok(counts)) = (&self.job, &mut self.counts) else { return Ok(true) };
+        if job.reads_text || !chunks.iter().all(|own| job.are_within_intervals(&own.chunk.blocks)) {
             return Ok(false);
         }
 
-        let tenant = self.tenant.clone();
-        let plain = PlainBlocks { tenant: &tenant, id: stream.id, labels: stream.labels(), chunks: &wanted };
-        let is_counted = self.job.count_summaries(&plain, &mut self.worker)?
-            || self.count_entries(&plain, is_one_of_many)?;
-
-        self.worker.rows.scanner.stats.chunks += if is_counted { wanted.len() as u64 } else { 0 };
-        Ok(is_counted)
-    }
-
-    /// Counts a stream whose labels determine its series.
-    fn count_entries(&mut self, plain: &PlainBlocks<'_>, is_one_of_many: bool) -> Result<bool, QueryError> {
-        let job = &self.job.rows;
-        let is_whole = |block: &BlockRecord| Edges(&job.edges).only(block.first_ts, block.last_ts).is_some();
-        let may_read = is_one_of_many
-            && plain.records().count() <= BLOCKS_READ_MAX
-            && !self.packs.is_remote_from(plain.chunks[0].0.chunk.first_ts);
-        if job.reads_text || !(may_read || plain.records().all(is_whole)) {
-            return Ok(false);
-        }
-
-        let LeafLocal { scanner, sums } = &mut self.worker.rows;
-        let Fate::Series(series) = job.scan.settle(plain.labels, &job.options.of(plain.tenant), sums)? else {
+        let Fate::Series(series) = job.scan.settle(labels, &job.options.of(tenant), &mut counts.sums)? else {
             return Ok(false);
         };
-
-        for (chunk, blocks) in plain.chunks {
-            let counted = job.count(sums, series, scanner, |scanner, edges, add| {
-                count_packed(
-                    (plain.id, chunk),
-                    blocks.clone(),
-                    || local_or(&self.packs, chunk, None),
-                    scanner,
-                    edges,
-                    add,
-                )
-            });
-            if let Err(Unreadable(why)) = counted? {
-                self.packs.on_failure(chunk);
-                self.warnings.add(why);
-            }
+        for own in chunks {
+            job.count_blocks(series, &own.chunk.blocks, counts)?;
         }
+        self.chunks += chunks.len();
         Ok(true)
     }
 }
 
-impl InPlace for Counter {
-    fn read(&mut self, stream: &StreamRef<'_>, chunks: &[PackedChunk], is_one_of_many: bool) -> bool {
-        self.failed.is_some()
-            || self.count(stream, chunks, is_one_of_many).unwrap_or_else(|error| {
-                self.failed = Some(error);
-                true
-            })
+impl Collector for Counter {
+    fn add(&mut self, task: ScanTask) {
+        self.batch.add(task);
     }
 
-    fn discard(&mut self) {
-        self.is_discarded = true;
+    fn take_chunks(&mut self, tenant: &str, labels: &[(&str, &str)], chunks: &[PackedChunk]) -> bool {
+        self.count_chunks(tenant, labels, chunks).unwrap_or_else(|error| {
+            self.counts = Err(error);
+            true
+        })
+    }
+
+    fn count(&self) -> usize {
+        self.batch.count() + self.chunks
+    }
+
+    fn wants_whole_days(&self) -> bool {
+        self.batch.wants_whole_days()
     }
 }

@@ -43,8 +43,7 @@ fn disjoint_parts(packs: &Packs, work: &ScanTask, fetched: &Fetched) -> Option<V
     let (mut parts, mut all) = (Vec::new(), Vec::with_capacity(work.entries() as usize));
     let (mut reader, mut of_block) = (BlockReader::new(), Vec::new());
     for (index, part) in work.parts.iter().enumerate() {
-        let mut task =
-            ScanTask { stream: work.stream.clone(), parts: vec![part.clone()], first: 0, last: 0, ..*work };
+        let mut task: ScanTask = work.part(part.clone(), (0, 0));
         let (fetched, start) = (vec![fetched.get(index).cloned().flatten()], all.len());
         // Equal timestamps within one part are adjacent, and do not count as shared.
         let mut add = |timestamp: i64| {

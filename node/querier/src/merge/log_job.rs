@@ -6,6 +6,7 @@ use grapevine_base::pushdown::ParsedLabel;
 use grapevine_storage::scan::LineFilter;
 
 use super::disjoint::process_parts;
+use crate::columns::tables::{TableJob, TableTask, TableUse};
 use crate::columns::{ColumnReport, ColumnScan, ColumnWorker, ScanState};
 use crate::response::error::QueryError;
 use crate::scan::Scanner;
@@ -93,5 +94,32 @@ impl<J: Job<Local = Scanner>> Job for LogJob<J> {
             self.rows.process(packs, task, fetched, state.scanner)
         };
         self.columns.scan((packs, task, fetched), None, &mut worker.state(), &by_rows)
+    }
+}
+
+impl<J: Job<Local = Scanner>> TableJob for LogJob<J> {
+    /// A log query usually reads too little of a pack to justify building its table.
+    fn table_use(&self) -> TableUse {
+        if self.columns.is_planned() { TableUse::IfBuilt } else { TableUse::Never }
+    }
+
+    fn read_table(
+        &self,
+        _: &Packs,
+        table: TableTask,
+        worker: &mut LogWorker,
+    ) -> Result<Vec<ScanTask>, QueryError> {
+        let mut tasks: Vec<ScanTask> =
+            self.columns.read_table(table, &mut worker.state(), &mut |_, _, _| Ok(()))?;
+
+        // A low-volume chunk can cover a whole day, and would otherwise be read however soon the query has enough lines.
+        for task in &mut tasks {
+            if let Some((first, last)) =
+                task.candidates.as_ref().and_then(|times| times.first().zip(times.last()))
+            {
+                (task.first, task.last) = (*first, *last);
+            }
+        }
+        Ok(tasks)
     }
 }

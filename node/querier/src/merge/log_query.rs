@@ -1,6 +1,6 @@
 //! Executes log queries: returns the newest or oldest entries across all streams, up to a limit.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 
@@ -10,7 +10,6 @@ use grapevine_base::runtime::budget;
 use grapevine_cluster::rpc::methods;
 use grapevine_gossip::rpc::{Method, Refusal};
 use grapevine_logql::ast::{Expr, LogExpr, Matcher};
-use grapevine_logql::labels::{Category, LabelSet};
 use grapevine_logql::level::LevelSources;
 use grapevine_logql::pipeline::{Options, Pipeline, Wanted, split_leading};
 use grapevine_logql::print::to_query;
@@ -19,17 +18,20 @@ use grapevine_storage::index::TimeRange;
 use grapevine_storage::scan::LineFilter;
 use grapevine_storage::stream::StreamId;
 
+use super::found_lines::{FoundLines, in_items};
+use super::line_labels::{FieldFilter, SharedLabels};
 use super::log_job::{LogJob, LogWorker};
 use super::union::without_copies;
 use crate::Querier;
 use crate::columns::ColumnScan;
+use crate::columns::tables::{Batch, TableJob};
 use crate::formats::rewrite::{checked_text, without_formats};
 use crate::request::context::QueryContext;
-use crate::request::memory::{pairs_bytes, reserve_compiled};
+use crate::request::memory::reserve_compiled;
 pub use crate::request::pipeline_options::OptionsOf;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::{QueryError, stage_error};
-use crate::response::result::{LineLabels, LogLine, Stats};
+use crate::response::result::{LogLine, Stats};
 use crate::scan::executor::{Job, Reading, reserve_blocks};
 use crate::scan::packs::Packs;
 use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
@@ -37,11 +39,8 @@ use crate::scan::{Scanner, Span};
 use crate::sharing::SharedScan;
 use crate::subquery::selectors::log_of;
 use crate::subquery::site::SiteSubquery;
-use crate::subquery::{ITEM_BYTES, Subquery, SubqueryContext, Taken, pairs_weight};
+use crate::subquery::{Subquery, SubqueryContext, Taken};
 use crate::view::site_label::SiteLabel;
-
-/// The maximum number of label sets that one task caches, so that lines with equal labels share them.
-const CACHED_LABELS_MAX: usize = 1024;
 
 /// The scan job of a log query.
 #[derive(Debug)]
@@ -58,6 +57,8 @@ pub(crate) struct LineJob {
     pub limit: usize,
     /// The pipeline options.
     pub options: OptionsOf,
+    /// See [`QueryContext::fields`].
+    fields: Option<Arc<BTreeSet<String>>>,
     /// The top lines found so far.
     pub best: Mutex<TopLines>,
 }
@@ -87,19 +88,10 @@ pub(crate) struct TopLines {
 /// The memory of a line besides its text: its place in a list that has spare capacity and is sorted.
 const LINE_BYTES: usize = 160;
 
-fn labels_bytes(labels: &LineLabels) -> usize {
-    size_of::<LineLabels>()
-        + [&labels.stream, &labels.metadata, &labels.parsed]
-            .map(|pairs| pairs_bytes(pairs))
-            .iter()
-            .sum::<usize>()
-}
-
 /// The approximate memory of lines. Each counts with its share of the labels.
 pub fn lines_bytes<'a>(lines: impl IntoIterator<Item = &'a LogLine>) -> usize {
-    let of = |line: &LogLine| {
-        LINE_BYTES + line.line.len() + labels_bytes(&line.labels) / Arc::strong_count(&line.labels)
-    };
+    let of =
+        |line: &LogLine| LINE_BYTES + line.line.len() + line.labels.bytes() / Arc::strong_count(&line.labels);
     lines.into_iter().map(of).sum()
 }
 
@@ -131,7 +123,7 @@ impl TopLines {
         }
     }
 
-    /// A timestamp beyond which no line can enter the result. It lags, or each of many quiet streams would cause a sort.
+    /// A timestamp beyond which no line can enter the result. It lags, or each of many low-volume streams would cause a sort.
     fn bound(&mut self, limit: usize, forward: bool) -> Option<i64> {
         if self.lines.len() < limit {
             return None;
@@ -218,7 +210,7 @@ impl Job for LineJob {
     ) -> Result<Result<(), Unreadable>, QueryError> {
         let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
         let mut stages = self.pipeline.stream(&labels, &self.options.of(&task.stream.tenant));
-        let mut known: BTreeMap<u128, Arc<LineLabels>> = BTreeMap::new();
+        let mut known = SharedLabels::new(FieldFilter::new(self.fields.clone()));
         let (mut found, mut memory, _blocks) = (Vec::new(), budget::reservation(), reserve_blocks(task)?);
         let mut passed = 0;
         let forward = self.span.forward;
@@ -238,9 +230,7 @@ impl Job for LineJob {
                 let outcome = stages.process(line.timestamp, line.line, line.metadata);
                 let Some(outcome) = outcome else { return ControlFlow::Continue(()) };
                 passed += 1;
-                let labels = share(&mut known, outcome.labels);
-                // New labels are held by `known` and by this line only.
-                let new_labels = if Arc::strong_count(&labels) == 2 { labels_bytes(&labels) } else { 0 };
+                let (labels, new_labels) = known.of(outcome.labels);
                 if let Err(error) = memory.grow(LINE_BYTES + outcome.line.len() + new_labels) {
                     return ControlFlow::Break(Some(error));
                 }
@@ -261,27 +251,6 @@ impl Job for LineJob {
     }
 }
 
-/// Returns the labels of a line, shared with earlier lines that have the same labels.
-pub(crate) fn share(known: &mut BTreeMap<u128, Arc<LineLabels>>, labels: &LabelSet) -> Arc<LineLabels> {
-    let hash = labels.hash();
-    if let Some(found) = known.get(&hash) {
-        return found.clone();
-    }
-    if known.len() >= CACHED_LABELS_MAX {
-        known.clear();
-    }
-    let mut made = LineLabels::default();
-    for label in labels.iter() {
-        let pair = (label.name.to_owned(), label.value.to_owned());
-        match label.category {
-            Category::Stream => made.stream.push(pair),
-            Category::Metadata => made.metadata.push(pair),
-            Category::Parsed => made.parsed.push(pair),
-        }
-    }
-    known.entry(hash).or_insert(Arc::new(made)).clone()
-}
-
 /// Sums the statistics of a query's workers.
 pub fn stats_of(scanners: impl IntoIterator<Item = Scanner>) -> Stats {
     let mut stats = Stats::default();
@@ -295,6 +264,8 @@ pub struct LogSubquery {
     log: Arc<LogExpr>,
     span: Span,
     limit: usize,
+    /// See [`QueryContext::fields`]. Other nodes send all fields.
+    fields: Option<Arc<BTreeSet<String>>>,
     /// The timestamp beyond which no line can enter the result. Set once the limit is reached.
     bound: Arc<Mutex<Option<i64>>>,
 }
@@ -307,63 +278,6 @@ pub struct LogRequest {
     last: i64,
     forward: bool,
     limit: u64,
-}
-
-/// The wire format of lines, in result order.
-#[derive(Clone, Debug, Default, Encode, Decode)]
-pub struct FoundLines {
-    /// The distinct label sets.
-    labels: Vec<LineLabels>,
-    lines: Vec<FoundLine>,
-}
-
-#[derive(Clone, Debug, Encode, Decode)]
-struct FoundLine {
-    stream: u128,
-    timestamp: i64,
-    line: Vec<u8>,
-    /// An index into the label sets.
-    labels: u32,
-}
-
-/// Splits lines into items of about [`ITEM_BYTES`].
-pub(crate) fn in_items(found: Vec<(StreamId, LogLine)>) -> impl Iterator<Item = FoundLines> + Send {
-    let mut found = found.into_iter().peekable();
-    std::iter::from_fn(move || {
-        found.peek()?;
-        let mut item = FoundLines::default();
-        let mut known: BTreeMap<Arc<LineLabels>, u32> = BTreeMap::new();
-        let mut bytes = 0;
-        while bytes < ITEM_BYTES {
-            let Some((stream, line)) = found.next() else { break };
-            bytes += size_of::<FoundLine>() + line.line.len();
-            let labels = *known.entry(line.labels).or_insert_with_key(|labels| {
-                let all = [&labels.stream, &labels.metadata, &labels.parsed];
-                bytes += all.iter().map(|pairs| pairs_weight(pairs)).sum::<usize>();
-                item.labels.push((**labels).clone());
-                item.labels.len() as u32 - 1
-            });
-            let LogLine { timestamp, line, .. } = line;
-            item.lines.push(FoundLine { stream: stream.0, timestamp, line, labels });
-        }
-        Some(item)
-    })
-}
-
-impl FoundLines {
-    /// Converts from the wire format.
-    ///
-    /// # Errors
-    /// A line refers to a label set that was not sent.
-    pub(crate) fn into_lines(self) -> Result<Vec<(StreamId, LogLine)>, String> {
-        let shared: Vec<Arc<LineLabels>> = self.labels.into_iter().map(Arc::new).collect();
-        let line = |FoundLine { stream, timestamp, line, labels }| {
-            let missing = || format!("an entry refers to label set `{labels}`, which was not sent");
-            let labels = shared.get(labels as usize).cloned().ok_or_else(missing)?;
-            Ok((StreamId(stream), LogLine { timestamp, line, labels }))
-        };
-        self.lines.into_iter().map(line).collect()
-    }
 }
 
 impl LogRequest {
@@ -381,7 +295,12 @@ impl LogRequest {
 impl LogSubquery {
     /// Creates a subquery for the first `limit` lines of a span.
     pub fn new(log: Arc<LogExpr>, span: Span, limit: usize) -> Self {
-        LogSubquery { log, span, limit, bound: Arc::default() }
+        LogSubquery { log, span, limit, fields: None, bound: Arc::default() }
+    }
+
+    /// Omits the fields that a query does not want.
+    pub(crate) fn with_fields_of(self, context: &QueryContext) -> Self {
+        LogSubquery { fields: context.fields.clone(), ..self }
     }
 
     fn bound(&self) -> std::sync::MutexGuard<'_, Option<i64>> {
@@ -440,7 +359,8 @@ impl Subquery for LogSubquery {
         }
         let options = OptionsOf::of_context(context);
         let (parsed_labels, best) = (pushdown::parsed_labels(&log.stages)?, Mutex::default());
-        let job = Arc::new(LineJob { pipeline, filter, parsed_labels, span, limit, options, best });
+        let fields = self.fields.clone();
+        let job = Arc::new(LineJob { pipeline, filter, parsed_labels, span, limit, options, fields, best });
         let columns = ColumnScan::of_stages(&log.stages, querier, job.options.clone());
         let scan_job = Arc::new(LogJob { rows: job.clone(), columns });
         let workers =
@@ -454,10 +374,15 @@ impl Subquery for LogSubquery {
             }
             None => querier.split_span(span).await?,
         };
+        let empty = || Batch::new(scan_job.table_use(), &querier.columns, &querier.packs);
         for part in parts {
             let mut choice = querier.choose(context, &log.selector, &job.filter, &job.parsed_labels)?;
-            while let Some(mut tasks) = choice.next(job.remaining_span(part), diagnostics).await? {
-                streams.extend(tasks.iter().filter(|_| part != span).map(|task| task.stream.id));
+            while let Some(batch) = choice.next_with(job.remaining_span(part), empty(), diagnostics).await? {
+                streams.extend(batch.all_tasks().filter(|_| part != span).map(|task| task.stream.id));
+                streams.sort();
+                streams.dedup();
+
+                let mut tasks: Vec<ScanTask> = scan.read_tables(batch).await?;
                 match span.forward {
                     true => tasks.sort_by_key(|task| task.first),
                     false => tasks.sort_by_key(|task| std::cmp::Reverse(task.last)),
@@ -467,8 +392,6 @@ impl Subquery for LogSubquery {
             }
             if part != span {
                 // Count each stream once, even if it has lines in several parts of the span.
-                streams.sort();
-                streams.dedup();
                 diagnostics.stats.streams = streams_before + streams.len() as u64;
             }
             if job.best().bound(limit, span.forward).is_some() {
@@ -491,7 +414,9 @@ impl Subquery for LogSubquery {
         in_items(found)
     }
 
-    fn take(&self, item: FoundLines, into: &mut Self::Found) -> Result<Taken, QueryError> {
+    fn take(&self, mut item: FoundLines, into: &mut Self::Found) -> Result<Taken, QueryError> {
+        item.retain_fields(FieldFilter::new(self.fields.clone()));
+
         let mut lines = match item.into_lines() {
             Ok(lines) => lines,
             Err(why) => return Ok(Taken::Unfit(why)),

@@ -1,25 +1,30 @@
-//! The scan job of a metric query. For each task it takes the cheapest path: summaries, a cached result, columns, or the lines.
+//! The scan job of a metric query. For each task it takes the cheapest path: a table, summaries, a cached result, columns,
+//! or the lines.
 
 use std::sync::Arc;
 
 use grapevine_base::pushdown::ParsedLabel;
 use grapevine_logql::leaf_scan::Fate;
 use grapevine_logql::plan::Leaf;
+use grapevine_logql::range::{Accumulator, SeriesId};
 use grapevine_storage::pack::column::Column;
 use grapevine_storage::pack::{BlockReader, FormatError};
 use grapevine_storage::scan::LineFilter;
+use grapevine_storage::stream::StreamId;
 
 use super::disjoint::process_parts;
 use super::metric_query::{LeafJob, LeafLocal};
 use crate::columns::result_cache::{CachedResult, LeafResults};
-use crate::columns::{ColumnReport, ColumnScan, ColumnWorker, PlainBlocks, ScanState};
+use crate::columns::tables::{Members, MergedBlock, TableJob, TableTask, TableUse};
+use crate::columns::{ColumnReport, ColumnScan, ColumnWorker, ScanState};
 use crate::response::error::QueryError;
+use crate::scan::Scanner;
 use crate::scan::cancellation::is_cancelled;
 use crate::scan::executor::{Job, reserve_blocks};
+use crate::scan::known_streams::KnownStreams;
 use crate::scan::packs::Packs;
-use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::scan::scan_task::{Fetched, ScanTask, TaskStream, Unreadable};
 use crate::scan::stored_blocks::StoredBlock;
-use crate::scan::{Edges, Scanner};
 
 /// After this many results in a row were too large to cache, a worker stops recording them.
 const OVERSIZED_MAX: u32 = 4;
@@ -40,6 +45,7 @@ pub(super) struct MetricJob {
 pub(super) struct MetricWorker {
     pub(super) rows: LeafLocal,
     columns: ColumnWorker,
+    fates: KnownStreams<Fate>,
     /// The number of tasks whose result came from the cache.
     cached_results: u64,
     oversized: u32,
@@ -47,7 +53,7 @@ pub(super) struct MetricWorker {
 
 impl MetricWorker {
     pub(super) fn new(rows: LeafLocal, columns: ColumnWorker) -> Self {
-        MetricWorker { rows, columns, cached_results: 0, oversized: 0 }
+        MetricWorker { rows, columns, fates: KnownStreams::default(), cached_results: 0, oversized: 0 }
     }
 
     fn state(&mut self) -> ScanState<'_> {
@@ -76,59 +82,74 @@ impl MetricJob {
         self.results.as_ref().filter(|_| self.needs_text || !self.is_settled(task))
     }
 
-    /// Whether [`Self::count_summaries`] can count anything.
-    pub(super) fn may_use_summaries(&self) -> bool {
-        !self.rows.reads_text || self.columns.counts_levels()
+    /// What the labels of a task's stream determine, for a leaf that reads no text.
+    fn fate(
+        &self,
+        (id, task): (StreamId, &ScanTask),
+        known: &mut KnownStreams<Fate>,
+        sums: &mut Accumulator,
+    ) -> Result<Fate, QueryError> {
+        if let Some(fate) = known.get(id) {
+            return Ok(fate);
+        }
+
+        let stream: &TaskStream = &task.stream;
+        let labels: Vec<(&str, &str)> = stream.labels.iter().collect();
+        Ok(known
+            .insert(stream.id, self.rows.scan.settle(&labels, &self.rows.options.of(&stream.tenant), sums)?))
     }
 
-    /// Counts blocks from their summaries, if those suffice and save anything. Returns whether it has.
-    pub(super) fn count_summaries(
-        &self,
-        plain: &PlainBlocks<'_>,
-        worker: &mut MetricWorker,
-    ) -> Result<bool, QueryError> {
-        if self.leaf.hit_filters.is_none() || !self.leaf.is_settled_by(plain.labels) {
-            return self.columns.count_levels(plain, &mut worker.state());
-        }
-
-        // The index has the number of lines in each block.
-        let edges = Edges(&self.rows.edges);
-        if self.rows.reads_text
-            || plain.records().all(|block| edges.only(block.first_ts, block.last_ts).is_some())
-        {
-            return Ok(false);
-        }
-
-        match self.rows.scan.settle(
-            plain.labels,
-            &self.rows.options.of(plain.tenant),
-            &mut worker.rows.sums,
-        )? {
-            Fate::Series(series) => self.columns.count_all(plain, series, &mut worker.state()),
-            Fate::Dropped | Fate::Lines => Ok(false),
-        }
-    }
-
-    fn count_summaries_of_task(
-        &self,
-        task: &ScanTask,
-        worker: &mut MetricWorker,
-    ) -> Result<bool, QueryError> {
-        let Some(chunk) = task.chunk_blocks().filter(|_| self.may_use_summaries() && !task.needs_each_line())
-        else {
-            return Ok(false);
+    /// Counts a task from the index or from summaries, if those suffice. Returns whether it has.
+    fn count_summaries(&self, task: &ScanTask, worker: &mut MetricWorker) -> Result<bool, QueryError> {
+        let Some((chunk, blocks)) = task.chunk_blocks().filter(|_| task.is_run()) else { return Ok(false) };
+        let fate: Fate = if self.rows.reads_text {
+            Fate::Lines
+        } else {
+            self.fate((task.stream.id, task), &mut worker.fates, &mut worker.rows.sums)?
         };
-        let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
 
-        self.count_summaries(
-            &PlainBlocks {
-                tenant: &task.stream.tenant,
-                id: task.stream.id,
-                labels: &labels,
-                chunks: &[chunk],
-            },
-            worker,
-        )
+        let blocks = &chunk.chunk.blocks[blocks];
+        match fate {
+            Fate::Lines => self.columns.count_levels(task, &mut worker.state()),
+            Fate::Dropped => Ok(true),
+            Fate::Series(series) if self.rows.are_within_intervals(blocks) => {
+                self.rows.count_blocks(series, blocks, &mut worker.rows).map(|()| true)
+            }
+            Fate::Series(series) => self.columns.count_all(task, series, &mut worker.state()),
+        }
+    }
+
+    /// Counts the members of a merged block whose labels determine their series.
+    fn count_members(
+        &self,
+        (block, members): (&MergedBlock, &mut Members<'_>),
+        known: &mut KnownStreams<Fate>,
+        state: &mut ScanState<'_>,
+    ) -> Result<(), QueryError> {
+        let ScanState { scanner, sums: Some(sums), .. } = state else {
+            unreachable!("a metric query has a result")
+        };
+        let parts = block.parts::<Option<SeriesId>>(members, |id, task| {
+            Ok(match self.fate((id, task), known, sums)? {
+                Fate::Lines => None,
+                Fate::Dropped => Some(None),
+                Fate::Series(series) => Some(Some(series)),
+            })
+        })?;
+        let Some(all) = (!parts.is_empty()).then(|| block.timestamps()).flatten() else { return Ok(()) };
+
+        for part in parts {
+            if let Some(series) = part.class {
+                let own: Option<Vec<i64>> = part.rows.map(|rows| rows.iter().map(|row| all[*row]).collect());
+                let counted = self.rows.count(sums, series, scanner, |scanner, edges, add| {
+                    scanner.count_timestamps(own.as_ref().unwrap_or(&all), edges, add);
+                    Ok(())
+                });
+                counted?.expect("nothing is read");
+            }
+            members.finish(&part.members, &mut scanner.stats);
+        }
+        Ok(())
     }
 
     /// Runs `scan`, and caches what it adds to the result if it reports that the task is complete and was not cancelled.
@@ -242,7 +263,7 @@ impl Job for MetricJob {
     }
 
     fn process_cached(&self, task: &ScanTask, worker: &mut MetricWorker) -> Result<bool, QueryError> {
-        if self.count_summaries_of_task(task, worker)? {
+        if self.count_summaries(task, worker)? {
             return Ok(true);
         }
 
@@ -291,6 +312,31 @@ impl Job for MetricJob {
             };
             let is_complete = scanned.is_ok();
             Ok((scanned, is_complete))
+        })
+    }
+}
+
+impl TableJob for MetricJob {
+    fn table_use(&self) -> TableUse {
+        match (self.columns.is_planned(), self.rows.reads_text) {
+            (true, _) if self.columns.aggregates() && self.needs_text => TableUse::Always,
+            (false, true) => TableUse::Never,
+            _ => TableUse::IfBuilt,
+        }
+    }
+
+    fn read_table(
+        &self,
+        _: &Packs,
+        table: TableTask,
+        worker: &mut MetricWorker,
+    ) -> Result<Vec<ScanTask>, QueryError> {
+        let MetricWorker { rows: LeafLocal { scanner, sums }, columns, fates, .. } = worker;
+        let mut state = ScanState { columns, scanner, sums: Some(sums) };
+
+        self.columns.read_table(table, &mut state, &mut |block, members, state| match self.rows.reads_text {
+            true => Ok(()),
+            false => self.count_members((block, members), fates, state),
         })
     }
 }

@@ -15,7 +15,7 @@ use grapevine_logql::parse::parse;
 use grapevine_logql::pipeline::split_leading;
 use grapevine_logql::plan::{Leaf, MetricPlan, PlanOptions};
 use grapevine_logql::range::{Accumulator, Part, SeriesId, Steps};
-use grapevine_storage::index::TimeRange;
+use grapevine_storage::index::{BlockRecord, TimeRange};
 use grapevine_storage::scan::LineFilter;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -23,6 +23,7 @@ use super::counter::Counter;
 use super::metric_job::{MetricJob, MetricWorker};
 use crate::Querier;
 use crate::columns::ColumnScan;
+use crate::columns::tables::{Batch, TableJob};
 use crate::formats::rewrite::{checked_text, replace_log, without_formats};
 use crate::request::context::QueryContext;
 use crate::request::memory::reserve_compiled;
@@ -33,7 +34,6 @@ use crate::scan::executor::{Job, reserve_blocks};
 use crate::scan::packs::Packs;
 use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::scan::{Edges, Scanner, Span};
-use crate::select::batches::BATCHES_AT_ONCE;
 use crate::sharing::SharedScan;
 use crate::subquery::selectors::invalid;
 use crate::subquery::site::SiteSubquery;
@@ -149,6 +149,28 @@ impl LeafJob {
                 })
             }
         }
+    }
+
+    /// Whether no interval ends within any of these blocks, so that their records suffice for a count.
+    pub(super) fn are_within_intervals(&self, blocks: &[BlockRecord]) -> bool {
+        blocks.iter().all(|block| Edges(&self.edges).only(block.first_ts, block.last_ts).is_some())
+    }
+
+    /// Adds the lines of such blocks to a series.
+    pub(super) fn count_blocks(
+        &self,
+        series: SeriesId,
+        blocks: &[BlockRecord],
+        LeafLocal { scanner, sums }: &mut LeafLocal,
+    ) -> Result<(), QueryError> {
+        let counted = self.count(sums, series, scanner, |scanner, edges, add| {
+            for block in blocks {
+                scanner.count_whole((block.first_ts, block.last_ts), block.entries, edges, add);
+                scanner.unread_lines += u64::from(block.entries);
+            }
+            Ok(())
+        });
+        counted.map(drop)
     }
 
     /// Runs a count and adds the results to a series.
@@ -355,37 +377,25 @@ impl Subquery for MetricSubquery {
         });
         let workers = querier.workers(|| MetricWorker::new(local(), querier.column_worker()));
         let mut scan = SharedScan::new(querier, (self, context), &scan_job, workers, None);
-        let counter = |tenant: &Arc<str>| {
-            let worker = MetricWorker::new(local(), querier.column_worker());
-            Counter::new(scan_job.clone(), querier.packs.clone(), tenant.clone(), worker)
-        };
-        let new_counters = || match &context.query.tenants[..] {
-            [tenant] if scan_job.may_use_summaries() => {
-                (0..BATCHES_AT_ONCE).map(|_| counter(tenant)).collect()
-            }
-            _ => Vec::new(),
-        };
-        let mut counters: Vec<Counter> = new_counters();
         let mut total = self.nothing(&context.query);
         if let Some(tasks) = querier.delegated_tasks(context, &leaf.selector).await? {
             scan.run_locally(tasks, &mut diagnostics.warnings).await?;
         } else {
             let mut choice =
                 querier.choose(context, &leaf.selector, &job.pushed.filter, &job.parsed_labels)?;
-            while let Some(tasks) = choice.next_reading(span, diagnostics, &mut counters).await? {
-                if counters.iter().any(|counter| counter.is_discarded) {
-                    counters = new_counters();
-                }
-                counters.iter_mut().find_map(|counter| counter.failed.take()).map_or(Ok(()), Err)?;
+            let batch = || Batch::new(scan_job.table_use(), &querier.columns, &querier.packs);
+            let empty = || Counter::new(job.clone(), batch(), local());
+            while let Some(counter) = choice.next_with(span, empty(), diagnostics).await? {
+                let (batch, counts) = counter.finish()?;
+                diagnostics.stats.merge(&counts.scanner.stats);
+                total.merge(counts.sums)?;
+
+                let tasks: Vec<ScanTask> = scan.read_tables(batch).await?;
                 scan.run(tasks, &choice, &mut diagnostics.warnings, &mut |part| self.merge(part, &mut total))
                     .await?;
             }
         }
-        let mut workers = scan.finish(diagnostics);
-        for Counter { worker, warnings, .. } in counters {
-            warnings.into_texts().into_iter().for_each(|text| diagnostics.warnings.add(text));
-            workers.push(worker);
-        }
+        let workers = scan.finish(diagnostics);
         if context.query.explain {
             diagnostics.explain.extend(scan_job.explain(&workers));
         }

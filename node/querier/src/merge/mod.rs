@@ -2,6 +2,8 @@
 
 mod counter;
 mod disjoint;
+pub(crate) mod found_lines;
+pub(crate) mod line_labels;
 mod log_job;
 pub mod log_query;
 mod metric_job;

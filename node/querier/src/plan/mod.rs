@@ -54,7 +54,7 @@ impl Querier {
                 let head = format!("log query, limit {}, {order} first: {}", query.limit, query.log);
                 scatter.ring.diagnostics.explain.push(head);
             }
-            let lines = collect_lines(&mut scatter, query).await?;
+            let lines = collect_lines(&mut scatter, context, query).await?;
             Ok::<_, QueryError>((lines, scatter.finish()))
         };
         let (lines, mut diagnostics) =
@@ -143,11 +143,15 @@ impl Querier {
 
 /// Collects the lines of a log query. With an `interval`, the number of lines to read is not known in advance, so
 /// they are fetched in rounds, each starting where the previous one ended.
-async fn collect_lines(scatter: &mut SiteFanOut<'_>, query: &LogQuery) -> Result<Vec<LogLine>, QueryError> {
+async fn collect_lines(
+    scatter: &mut SiteFanOut<'_>,
+    context: &QueryContext,
+    query: &LogQuery,
+) -> Result<Vec<LogLine>, QueryError> {
     let forward = query.forward;
     let mut span = Span { first: query.start, last: query.end.saturating_sub(1), forward };
     let log = Arc::new(query.log.clone());
-    let subquery = |span, limit| LogSubquery::new(log.clone(), span, limit);
+    let subquery = |span, limit| LogSubquery::new(log.clone(), span, limit).with_fields_of(context);
     if query.interval == 0 {
         let found = scatter.ask(&subquery(span, query.limit)).await?;
         return Ok(found.into_iter().map(|(_, line)| line).collect());

@@ -1,7 +1,7 @@
 //! The context of a query (its tenants and limits), and the label that distinguishes tenants in a
 //! multi-tenant result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +26,9 @@ pub struct QueryContext {
     pub timeout: Duration,
     /// Whether the result includes the output of `explain`.
     pub explain: bool,
+    /// The [comparable](grapevine_logql::labels::comparable_name) names of the parsed labels that a log query returns, or `None`
+    /// for all.
+    pub fields: Option<Arc<BTreeSet<String>>>,
 }
 
 impl QueryContext {
@@ -45,6 +48,7 @@ impl QueryContext {
             },
             timeout: all.iter().map(|limits| limits.query_timeout.0).min().unwrap_or_default(),
             explain: false,
+            fields: None,
         }
     }
 }

@@ -4,33 +4,60 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use grapevine_logql::series::QueryValue;
+use grapevine_logql::series::{QueryValue, SeriesLabels};
 
 use super::warnings::Warning;
 
 /// Names and values, sorted by name.
 pub type Pairs = Vec<(String, String)>;
 
-/// The labels of a line, by origin. Each list is sorted by name.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+/// The labels of a line, by origin. Lines that differ only in one list can share the others.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LineLabels {
     /// Stream labels.
-    pub stream: Pairs,
+    pub stream: SeriesLabels,
     /// Structured metadata.
-    pub metadata: Pairs,
+    pub metadata: SeriesLabels,
     /// Labels that the pipeline extracted.
-    pub parsed: Pairs,
+    pub parsed: SeriesLabels,
+    /// The memory of the lists. It is needed for each line, when they are seldom in the CPU caches.
+    lists_bytes: usize,
 }
 
 impl LineLabels {
+    /// Takes the stream labels, the metadata and the parsed labels.
+    pub fn new(lists: [SeriesLabels; 3]) -> Self {
+        /// The allocations of a list. An empty one is nearly always shared.
+        const LIST_BYTES: usize = 128;
+        const LABEL_BYTES: usize = 16;
+
+        let bytes_of = |list: &SeriesLabels| {
+            list.iter()
+                .fold(LIST_BYTES, |bytes, (name, value)| bytes + LABEL_BYTES + name.len() + value.len())
+        };
+        let lists_bytes: usize = lists.iter().filter(|list| !list.is_empty()).map(bytes_of).sum();
+
+        let [stream, metadata, parsed] = lists;
+        LineLabels { stream, metadata, parsed, lists_bytes }
+    }
+
+    /// The labels of all lists, from the highest precedence to the lowest.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.parsed.iter().chain(self.metadata.iter()).chain(self.stream.iter())
+    }
+
     /// All labels, sorted by name. For equal names, parsed labels override metadata, which overrides stream labels.
     pub fn merged(&self) -> Vec<(&str, &str)> {
-        let all = [&self.parsed, &self.metadata, &self.stream];
-        let mut merged: Vec<(&str, &str)> =
-            all.iter().flat_map(|pairs| pairs.iter().map(|(n, v)| (n.as_str(), v.as_str()))).collect();
+        let mut merged = Vec::from_iter(self.iter());
+
         merged.sort_by_key(|(name, _)| *name);
         merged.dedup_by_key(|(name, _)| *name);
         merged
+    }
+
+    /// The approximate memory, if no list is shared.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of::<Self>() + self.lists_bytes
     }
 }
 
@@ -156,12 +183,12 @@ mod tests {
 
     #[test]
     fn parsed_labels_override_metadata_which_overrides_stream_labels() {
-        let pairs = |pairs: &[(&str, &str)]| pairs.iter().map(|(n, v)| ((*n).into(), (*v).into())).collect();
-        let labels = LineLabels {
-            stream: pairs(&[("a", "1"), ("b", "1")]),
-            metadata: pairs(&[("b", "2"), ("c", "2")]),
-            parsed: pairs(&[("c", "3")]),
-        };
+        let pairs = |pairs: &[(&str, &str)]| pairs.iter().copied().collect();
+        let labels = LineLabels::new([
+            pairs(&[("a", "1"), ("b", "1")]),
+            pairs(&[("b", "2"), ("c", "2")]),
+            pairs(&[("c", "3")]),
+        ]);
         assert_eq!(labels.merged(), [("a", "1"), ("b", "2"), ("c", "3")]);
     }
 }

@@ -23,7 +23,7 @@ use crate::response::warnings::Warnings;
 /// for a large one to finish.
 const TURN_TEXT_BYTES: u64 = 1 << 20;
 /// The maximum number of lines in one turn, for scans that read columns instead of text.
-const TURN_LINES: u64 = 100_000;
+pub(crate) const TURN_LINES: u64 = 100_000;
 /// The maximum number of tasks in one turn. A Bloom filter excludes most tasks within a microsecond.
 const TASKS_PER_TURN: usize = 256;
 /// The buffers of one worker: a decompressed block, its columns and the pipeline's labels.
@@ -120,7 +120,9 @@ pub async fn drive<J: Job>(
     let is_remote = packs.is_remote_from(tasks.iter().map(|task| task.first).min().unwrap_or(0));
     // Adjacent chunks are fetched together, and share their column files.
     if (is_remote || job.uses_caches()) && job.reading() == Reading::AnyOrder {
-        tasks.sort_by_cached_key(ScanTask::place);
+        tasks.sort_by_cached_key(|task| {
+            task.chunk_blocks().map(|(own, blocks)| (own.pack, own.chunk.number, blocks.start))
+        });
     }
     let busy_workers = locals.len().min(tasks.len());
     let fetched = if is_remote { fetched_bytes(&**job, &tasks, busy_workers) } else { 0 };
@@ -228,11 +230,13 @@ async fn run_local<J: Job>(
 }
 
 fn turn<J: Job>(packs: &Packs, job: &J, queue: &Queue, mut local: J::Local) -> Result<J::Local, QueryError> {
-    let stats = &J::scanner(&mut local).stats;
-    let (text_bytes, lines) = (stats.text_bytes, stats.lines);
+    let scanner: &Scanner = J::scanner(&mut local);
+    let (text_bytes, lines) = (scanner.stats.text_bytes, scanner.lines_read());
     for _ in 0..TASKS_PER_TURN {
-        let stats = &J::scanner(&mut local).stats;
-        if stats.text_bytes - text_bytes > TURN_TEXT_BYTES || stats.lines - lines > TURN_LINES {
+        let scanner: &Scanner = J::scanner(&mut local);
+        if scanner.stats.text_bytes - text_bytes > TURN_TEXT_BYTES
+            || scanner.lines_read() > lines + TURN_LINES
+        {
             break;
         }
         let Some(mut task) = queue.next(job) else { break };

@@ -5,6 +5,7 @@
 pub mod block_runs;
 pub(crate) mod cancellation;
 pub mod executor;
+pub(crate) mod known_streams;
 pub mod lru;
 pub mod merge;
 pub(crate) mod overlap;
@@ -78,6 +79,8 @@ pub struct Scanner {
     /// If set, the lines of sealed blocks are visited only if they can pass it.
     pub(crate) words: Option<Arc<WordFilter>>,
     folded: Vec<u8>,
+    /// The lines in the statistics that the index or summaries have counted.
+    pub(crate) unread_lines: u64,
     /// The scan statistics so far.
     pub stats: Stats,
 }
@@ -103,6 +106,11 @@ impl Scanner {
     /// Creates a scanner with empty buffers.
     pub fn new() -> Self {
         Scanner::default()
+    }
+
+    /// The lines so far whose text or columns were read.
+    pub(crate) fn lines_read(&self) -> u64 {
+        self.stats.lines.saturating_sub(self.unread_lines)
     }
 
     /// Skips the lines of sealed blocks whose timestamps are not among these sorted ones, or with `None` skips no more.
@@ -154,7 +162,7 @@ impl Scanner {
         visited
     }
 
-    /// Whether a span lies between two lines of a block. The block of a quiet stream can cover a whole day.
+    /// Whether a span lies between two lines of a block. The block of a low-volume stream can cover a whole day.
     fn is_between_lines(&mut self, span: Span, block: &SealedBlock) -> Result<bool, FormatError> {
         let header: &BlockHeader = block.header();
         if span.first <= header.first || header.last <= span.last {
@@ -233,9 +241,18 @@ impl Scanner {
         self.stats.blocks += 1;
         self.stats.lines += block.entries() as u64;
         self.stats.head_lines += block.entries() as u64;
-        if let Some((first, last)) = block.time_range() {
-            let intervals = edges.within(first, last);
-            count_between_lines(block.timestamps(), edges, intervals, &mut self.lines, add);
+        self.count_timestamps(block.timestamps(), edges, add);
+    }
+
+    /// Counts sorted timestamps in each interval.
+    pub(crate) fn count_timestamps(
+        &mut self,
+        timestamps: &[i64],
+        edges: &Edges<'_>,
+        add: &mut dyn FnMut(usize, u64),
+    ) {
+        if let Some((first, last)) = timestamps.first().zip(timestamps.last()) {
+            count_between_lines(timestamps, edges, edges.within(*first, *last), &mut self.lines, add);
         }
     }
 

@@ -6,44 +6,50 @@ use std::sync::Arc;
 use grapevine_base::pushdown::ParsedLabel;
 use grapevine_ingest::deletes::matcher::Deletion;
 use grapevine_storage::chunk_store::{ErrorKind, StoreError, TierUnavailable};
-use grapevine_storage::index::{BlockRecord, Day, PackId};
+use grapevine_storage::index::{BlockRecord, Day};
 use grapevine_storage::pack::{BlockText, FormatError, SealedBlock};
 use grapevine_storage::scan::LineFilter;
 use grapevine_storage::stream::{Labels, StreamId};
+use smallvec::SmallVec;
 
 use super::block_runs::{BlockTimes, Unit, units};
 use super::merge::{MergeBlock, merge_matching};
 use super::overlap;
 use super::packs::{ChunkSource, Packs, Wanted, blocks, columns, with_source};
 use super::stored_blocks::header_of;
-use super::stream_parts::{PackedChunk, Selection, StreamParts};
+use super::stream_parts::{PackedChunk, StreamParts};
 use super::{Edges, Scanner, Span, StoredLine};
 
 /// Where the blocks of a unit come from.
 #[derive(Clone, Debug)]
 pub enum Source {
     /// A chunk in a pack.
-    Packed(Arc<PackedChunk>),
+    Packed(PackedChunk),
     /// A sealed block of a head.
     Sealed(SealedBlock),
     /// An open block of a head.
     Open(Arc<BlockText>),
 }
 
-/// A part of one stream that one thread scans.
+/// Sources, each with a range of its blocks.
+type Parts = SmallVec<(Source, Range<usize>), 1>;
+
+/// A part of one stream that one thread scans. A query can have a million, so that of a low-volume chunk allocates nothing.
 #[derive(Clone, Debug)]
 pub struct ScanTask {
     /// The stream.
     pub stream: Arc<TaskStream>,
     /// The blocks to read from each source, in order of arrival. A single source is read directly. Several sources
     /// overlap, and are merged.
-    pub parts: Vec<(Source, Range<usize>)>,
+    pub parts: Parts,
     /// The earliest timestamp in it.
     pub first: i64,
     /// The latest timestamp in it.
     pub last: i64,
     /// Whether the stream's delete requests are known to hide none of its lines.
     pub(crate) is_spared: bool,
+    /// The sorted timestamps of the only lines that can pass the query's filters, if the table of its pack has told them.
+    pub(crate) candidates: Option<Arc<[i64]>>,
 }
 
 /// The state that the tasks of one stream share.
@@ -61,6 +67,13 @@ pub struct TaskStream {
     pub damaged: Vec<(i64, i64)>,
 }
 
+impl TaskStream {
+    /// A stream with all its lines.
+    pub(crate) fn new(tenant: Arc<str>, id: StreamId, labels: Labels) -> Self {
+        TaskStream { tenant, id, labels, deletions: Vec::new(), damaged: Vec::new() }
+    }
+}
+
 /// The warning for a task that could not be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreadable(pub String);
@@ -68,46 +81,29 @@ pub struct Unreadable(pub String);
 /// The fetched source for each part of a task, or `None` if the part is local or in memory.
 pub type Fetched = Vec<Option<ChunkSource>>;
 
-/// Divides a selection into scan tasks, in ascending time order within each stream.
-pub fn tasks(tenant: &Arc<str>, selection: Selection, span: Span) -> Vec<ScanTask> {
-    let mut tasks = Vec::with_capacity(selection.len());
-    selection.into_iter().for_each(|stream| add_tasks(tenant, stream, span, &mut tasks));
-    tasks
-}
-
-/// Adds the scan tasks of one stream.
+/// Moves the parts of a stream into scan tasks, in ascending time order.
 pub(crate) fn add_tasks(
-    tenant: &Arc<str>,
-    (id, parts): (StreamId, StreamParts),
+    stream: &Arc<TaskStream>,
+    parts: &mut StreamParts,
     span: Span,
-    tasks: &mut Vec<ScanTask>,
+    mut add: impl FnMut(ScanTask),
 ) {
-    let stream = Arc::new(TaskStream {
-        tenant: tenant.clone(),
-        id,
-        labels: parts.labels,
-        deletions: parts.deletions,
-        damaged: parts.damaged,
-    });
-    let mut packed = parts.packed;
-    // Fast path: when there are many streams, most have a single block.
-    let is_alone = packed.len() == 1 && parts.sealed.is_empty() && parts.open.is_empty();
-    if let Some(chunk) = packed.pop_if(|only| is_alone && only.chunk.blocks.len() == 1) {
-        let BlockRecord { first_ts: first, last_ts: last, .. } = chunk.chunk.blocks[0];
-        let parts = vec![(Source::Packed(Arc::new(chunk)), 0..1)];
-        return tasks.extend(span.overlaps(first, last).then(|| ScanTask {
-            stream: stream.clone(),
-            parts,
-            first,
-            last,
-            is_spared: false,
-        }));
+    // Fast path: most streams have a few chunks that do not overlap.
+    if parts.has_only_disjoint_chunks() {
+        return parts
+            .packed
+            .drain(..)
+            .filter_map(|chunk| ScanTask::of_chunk(stream, chunk, span))
+            .for_each(add);
     }
+
+    let StreamParts { sealed, open, packed } = parts;
+
     // Entries in packs arrived before those in heads.
     packed.sort_by_key(|chunk| (chunk.record.arrival, chunk.chunk.number));
-    let packed = packed.into_iter().map(|chunk| Source::Packed(Arc::new(chunk)));
-    let sealed = parts.sealed.into_iter().map(Source::Sealed);
-    let open = parts.open.into_iter().map(|block| Source::Open(Arc::new(block)));
+    let packed = packed.drain(..).map(Source::Packed);
+    let sealed = sealed.drain(..).map(Source::Sealed);
+    let open = open.drain(..).map(|block| Source::Open(Arc::new(block)));
     let sources: Vec<Source> = packed.chain(sealed).chain(open).collect();
     let mut times = Vec::new();
     for (number, source) in sources.iter().enumerate() {
@@ -119,22 +115,16 @@ pub(crate) fn add_tasks(
     }
     for timed in units(times) {
         let parts = match timed.unit {
-            Unit::Run { source, blocks } => vec![(sources[source].clone(), blocks)],
+            Unit::Run { source, blocks } => [(sources[source].clone(), blocks)].into(),
             Unit::Merge(blocks) => gather(&sources, blocks),
         };
-        tasks.push(ScanTask {
-            stream: stream.clone(),
-            parts,
-            first: timed.first,
-            last: timed.last,
-            is_spared: false,
-        });
+        add(ScanTask::new(stream, parts, (timed.first, timed.last)));
     }
 }
 
 /// Groups blocks into one part for each source, in order of arrival. A source's blocks are sorted by time, so those
 /// in one overlapping group are consecutive.
-fn gather(sources: &[Source], mut blocks: Vec<(usize, usize)>) -> Vec<(Source, Range<usize>)> {
+fn gather(sources: &[Source], mut blocks: Vec<(usize, usize)>) -> Parts {
     blocks.sort_unstable();
     let runs = blocks.chunk_by(|a, b| a.0 == b.0);
     runs.map(|run| (sources[run[0].0].clone(), run[0].1..run[run.len() - 1].1 + 1)).collect()
@@ -191,6 +181,26 @@ pub(super) fn with_causes(error: &dyn std::error::Error) -> String {
 }
 
 impl ScanTask {
+    pub(crate) fn new(stream: &Arc<TaskStream>, parts: Parts, (first, last): (i64, i64)) -> Self {
+        ScanTask { stream: stream.clone(), parts, first, last, is_spared: false, candidates: None }
+    }
+
+    /// The task for the blocks of a chunk that overlap a span, if any do.
+    pub(crate) fn of_chunk(stream: &Arc<TaskStream>, chunk: PackedChunk, span: Span) -> Option<Self> {
+        let blocks: &[BlockRecord] = &chunk.chunk.blocks;
+        let is_wanted = |block: &BlockRecord| span.overlaps(block.first_ts, block.last_ts);
+        let [first, last]: [usize; 2] =
+            [blocks.iter().position(is_wanted)?, blocks.iter().rposition(is_wanted)?];
+        let times = (blocks[first].first_ts, blocks[last].last_ts);
+
+        Some(Self::new(stream, [(Source::Packed(chunk), first..last + 1)].into(), times))
+    }
+
+    /// A task for some of its lines.
+    pub(crate) fn part(&self, part: (Source, Range<usize>), times: (i64, i64)) -> Self {
+        ScanTask { is_spared: self.is_spared, ..Self::new(&self.stream, [part].into(), times) }
+    }
+
     /// Removes the chunks whose Bloom filters exclude a match, and returns their number. This is safe for merges,
     /// because a matching line that is in several chunks is excluded from none of them. An unreadable filter excludes
     /// nothing.
@@ -227,7 +237,7 @@ impl ScanTask {
     /// The chunks that the task reads.
     pub fn chunks(&self) -> impl Iterator<Item = &PackedChunk> {
         self.parts.iter().filter_map(|(source, _)| match source {
-            Source::Packed(chunk) => Some(&**chunk),
+            Source::Packed(chunk) => Some(chunk),
             _ => None,
         })
     }
@@ -460,16 +470,10 @@ impl ScanTask {
         let ends = entry.block_range(blocks.start).zip(entry.block_range(blocks.end.saturating_sub(1)));
         ends.map_or(0, |(first, last)| last.end.saturating_sub(first.start))
     }
-
-    /// The task's pack and offset. Sorting by it puts the tasks that can be fetched together next to each other.
-    pub fn place(&self) -> Option<(PackId, u64)> {
-        let (chunk, blocks) = self.chunk_blocks()?;
-        Some((chunk.pack, chunk.chunk.entry().block_range(blocks.start)?.start))
-    }
 }
 
 /// Counts the entries of a chunk's blocks in each interval. `source` is called only if a block crosses an edge.
-pub(crate) fn count_packed(
+fn count_packed(
     (stream, chunk): (StreamId, &PackedChunk),
     range: Range<usize>,
     source: impl FnOnce() -> Result<ChunkSource, Unreadable>,
@@ -499,7 +503,7 @@ pub(crate) fn count_packed(
     Ok(())
 }
 
-pub(crate) fn local_or(
+pub(super) fn local_or(
     packs: &Packs,
     chunk: &PackedChunk,
     fetched: Option<&Option<ChunkSource>>,

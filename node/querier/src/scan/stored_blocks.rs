@@ -25,7 +25,7 @@ pub(crate) struct StoredBlock {
 }
 
 impl StoredBlock {
-    fn of_open(block: &Arc<BlockText>, stream: StreamId) -> Self {
+    pub(crate) fn of_open(block: &Arc<BlockText>, stream: StreamId) -> Self {
         let (first, last) = block.time_range().unwrap_or_default();
         let header = BlockHeader {
             inner_newlines: false,

@@ -1,12 +1,9 @@
 //! The stored data of the streams that a query has selected.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use grapevine_ingest::deletes::matcher::Deletion;
 use grapevine_storage::index::{ChunkRecord, PackId, PackRecord};
 use grapevine_storage::pack::{BlockText, SealedBlock};
-use grapevine_storage::stream::{Labels, StreamId};
 
 /// A chunk and its pack.
 #[derive(Clone, Debug)]
@@ -19,30 +16,26 @@ pub struct PackedChunk {
     pub record: Arc<PackRecord>,
 }
 
-/// The selected data of one stream.
-#[derive(Clone, Debug)]
-pub struct StreamParts {
-    /// Its labels.
-    pub labels: Labels,
-    /// Sealed blocks of its heads, in order of arrival.
-    pub sealed: Vec<SealedBlock>,
-    /// The uncompressed blocks of its heads, each sorted by time and without duplicates.
-    pub open: Vec<BlockText>,
-    /// Its chunks in packs.
-    pub packed: Vec<PackedChunk>,
-    /// The delete requests that hide some of its entries.
-    pub deletions: Vec<Arc<Deletion>>,
-    /// The first and last timestamps of its chunks in damaged packs.
-    pub damaged: Vec<(i64, i64)>,
+/// The selected data of one stream on one day.
+#[derive(Debug, Default)]
+pub(crate) struct StreamParts {
+    /// Sealed blocks of its head, in order of arrival.
+    pub(crate) sealed: Vec<SealedBlock>,
+    /// The uncompressed blocks of its head, each sorted by time and without duplicates.
+    pub(crate) open: Vec<BlockText>,
+    /// Its chunks in packs, sorted by first timestamp.
+    pub(crate) packed: Vec<PackedChunk>,
 }
 
 impl StreamParts {
-    /// Records which of the delete requests apply to this stream.
-    pub fn hide(&mut self, deletions: &[Arc<Deletion>]) {
-        let own = deletions.iter().filter(|deletion| deletion.selects(&self.labels));
-        self.deletions.extend(own.cloned());
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sealed.is_empty() && self.open.is_empty() && self.packed.is_empty()
+    }
+
+    /// Whether it has no head, and no line can be in two chunks.
+    pub(crate) fn has_only_disjoint_chunks(&self) -> bool {
+        self.sealed.is_empty()
+            && self.open.is_empty()
+            && self.packed.is_sorted_by(|one, next| one.chunk.last_ts < next.chunk.first_ts)
     }
 }
-
-/// Streams by id.
-pub type Selection = BTreeMap<StreamId, StreamParts>;

@@ -1,56 +1,43 @@
-//! Selects the local streams that match a selector, and divides them into batches.
+//! Divides the selection of a query into batches, so that its memory does not depend on the number of streams and days.
 //!
-//! Large selections are read in batches by range of stream ID, which keeps the working set small enough for
-//! the CPU caches.
+//! A batch has whole days of one tenant after another, in the order of the scan. A large day is divided by stream ID.
+//!
+//! **Invariant:** all tasks of a stream's day are in one batch.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::RangeInclusive;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use futures_util::future::join_all;
 use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::exec::{Exec, Lane};
-use grapevine_ingest::deletes::Deletes;
-use grapevine_ingest::deletes::matcher::Deletion;
-use grapevine_ingest::ingester::Ingester;
 use grapevine_logql::ast::{MatchOp, Matcher as AstMatcher};
 use grapevine_logql::reservation::Reservation;
 use grapevine_logql::service::STORED_LABEL;
 use grapevine_logql::service::former::ANY_NAME_LABEL;
 use grapevine_ruler::recorded::LABEL as RECORDED;
-use grapevine_storage::index::{Day, Index, Matcher, StreamRef};
+use grapevine_storage::head::Head;
+use grapevine_storage::index::Day;
 use grapevine_storage::scan::{LineFilter, ParsedLabel};
 use grapevine_storage::stream::StreamId;
 
-use super::{Scope, Search, SelectionMemory, compile_for};
+use super::day::DaySearch;
+use super::streams::{STREAM_BYTES, SelectedStreams};
+use super::{Collector, Search, Selection, compile_for};
 use crate::Querier;
-use crate::request::context::with_tenant;
 use crate::response::diagnostics::QueryDiagnostics;
-use crate::response::error::QueryError;
-use crate::response::error::STREAMS_MAX;
+use crate::response::error::{QueryError, STREAMS_MAX};
 use crate::scan::Span;
 use crate::scan::executor::FETCH_BYTES;
-use crate::scan::packs::Packs;
-use crate::scan::scan_task::{ScanTask, add_tasks};
-use crate::scan::spared::is_spared;
-use crate::scan::stream_parts::{PackedChunk, StreamParts};
+use crate::scan::scan_task::ScanTask;
 use crate::subquery::SubqueryContext;
-use crate::view::View;
-use crate::view::labels::FORWARDED_LABEL;
-use crate::view::ranges::subtract;
 
 /// The maximum number of concurrent requests of one query to a remote chunk store, where waiting dominates. More
 /// requests hide higher latency, but each holds chunks in memory. The scan pool limits how many are scanned at once.
 const FETCHES_MAX: usize = 16;
-/// The number of streams of one day in a batch.
-const BATCH_STREAMS: usize = 1024;
-/// The number of batches that are selected concurrently. The rest of the pool is left for other work.
-pub(crate) const BATCHES_AT_ONCE: usize = 2;
-/// The number of days that a batch has room for, even if each day has different streams.
-const BATCH_DAYS: usize = 32;
-/// If one in this many streams is selected, scanning all streams takes about as long as looking up each one.
-const SCANNED_FROM_ONE_IN: usize = 16;
+/// The memory of a batch is this fraction of a query's, within these limits. The table of a pack is read once for each batch.
+const BATCH_SHARE: usize = 16;
+const BATCH_BYTES_MIN: usize = 256 << 10;
+const BATCH_BYTES_MAX: usize = 32 << 20;
 
 /// Excludes the streams of recording rules unless the selector names their label. They would distort line counts.
 fn without_recorded(selector: &[AstMatcher]) -> Vec<AstMatcher> {
@@ -82,195 +69,88 @@ fn split_span(mut days: Vec<Day>, span: Span) -> Vec<Span> {
     parts
 }
 
-/// Divides the stream IDs into `count` equal ranges, and at least one.
-fn id_ranges(count: usize) -> impl Iterator<Item = RangeInclusive<StreamId>> {
-    let more = u128::MAX / count.max(1) as u128;
-    let firsts = std::iter::successors(Some(0_u128), move |first| first.checked_add(more)?.checked_add(1));
-    firsts.map(move |first| StreamId(first)..=StreamId(first.saturating_add(more)))
+/// The remaining days of one tenant.
+struct TenantSearch {
+    streams: SelectedStreams,
+    days: VecDeque<DaySearch>,
 }
 
-/// A tenant's streams in a range of IDs. Without a range it is all streams, unless there are too many.
-struct Batch {
-    tenant: Arc<str>,
-    ids: Option<RangeInclusive<StreamId>>,
-}
+impl TenantSearch {
+    /// The heads are listed before the days of the index, so that a flush in between hides nothing.
+    fn new(search: &Search, tenant: Arc<str>, visible: StreamFilter, span: Span) -> Result<Self, QueryError> {
+        let wanted = Day::of(span.first)..=Day::of(span.last);
+        let deletions = search.deletes.overlapping(&tenant, span.range());
 
-enum SelectedStreams {
-    Tasks {
-        tasks: Vec<ScanTask>,
-        streams: usize,
-        renamed: Vec<(StreamId, StreamId)>,
-        memory: Reservation,
-    },
-    /// There are too many streams for one batch.
-    Split(Vec<Batch>),
-}
+        let mut heads: BTreeMap<Day, Vec<Arc<Head>>> = BTreeMap::new();
+        for (key, head) in search.ingester.heads().within(&tenant, wanted.clone(), &StreamId::ALL) {
+            heads.entry(key.day).or_default().extend(search.selects_head(&head, &visible).then_some(head));
+        }
+        for day in search.index.days()?.into_iter().filter(|day| wanted.contains(day)) {
+            heads.entry(day).or_default();
+        }
 
-/// Reads streams during the index scan. Creating tasks for a low-volume stream and passing them to
-/// another thread takes several times as long as counting its lines.
-pub(crate) trait InPlace: Send + 'static {
-    /// Receives a stream with all its chunks of one day, sorted by first timestamp. None of its entries is in a head
-    /// or hidden by a delete request. The tenant is not passed. Returns whether it has read the chunks.
-    ///
-    /// Many streams are selected in small batches on several threads. Only then may it read from packs.
-    fn read(&mut self, stream: &StreamRef<'_>, chunks: &[PackedChunk], is_one_of_many: bool) -> bool;
-
-    /// All streams that it has received will be selected again, in smaller batches.
-    fn discard(&mut self);
-}
-
-/// Reads nothing in place.
-impl InPlace for () {
-    fn read(&mut self, _: &StreamRef<'_>, _: &[PackedChunk], _: bool) -> bool {
-        false
+        let days = heads.into_iter().map(|(day, heads)| DaySearch::new(day, heads));
+        Ok(TenantSearch {
+            streams: SelectedStreams::new(tenant, visible, deletions),
+            days: if span.forward { days.collect() } else { days.rev().collect() },
+        })
     }
 
-    fn discard(&mut self) {}
-}
+    /// Adds to a batch until that is full. Returns whether no day is left.
+    fn select(&mut self, search: &Search, span: Span, into: &mut Selection) -> Result<bool, QueryError> {
+        self.streams.limit_memory(search.bytes_max)?;
 
-/// The state that all batches of a query share.
-struct BatchSelector {
-    ingester: Arc<Ingester>,
-    index: Arc<Index>,
-    deletes: Arc<Deletes>,
-    packs: Arc<Packs>,
-    /// The keys of the packs that are known to be damaged.
-    damaged: BTreeSet<String>,
-    context: SubqueryContext,
-    matchers: Vec<Matcher>,
-    by_any_name: Vec<Matcher>,
-    visible: BTreeMap<Arc<str>, StreamFilter>,
-    view: Arc<View>,
-    sought: LineFilter,
-    parsed: Vec<ParsedLabel>,
-}
+        while let Some(later) = self.days.len().checked_sub(1) {
+            let bytes: usize = into.memory.bytes() + self.streams.bytes() / 2;
+            let is_full: bool =
+                into.has_many_tasks() || bytes > search.bytes_max / 2 && into.tasks.count() > 0;
 
-impl BatchSelector {
-    fn choose(
-        &self,
-        Batch { tenant, ids }: Batch,
-        span: Span,
-        in_place: Option<&mut dyn InPlace>,
-    ) -> Result<SelectedStreams, QueryError> {
-        let BatchSelector { matchers, sought, parsed, context, .. } = self;
-        let range = span.range();
-        let scope = match ids {
-            Some(ids) => Scope::Ids(ids),
-            // Only this scope uses the skip indexes that cover many chunks.
-            None if sought.can_rule_out() || !parsed.is_empty() => Scope::Few { most: STREAMS_MAX },
-            None => {
-                let most = (self.streams_per_day(&tenant, span) / SCANNED_FROM_ONE_IN)
-                    .clamp(BATCH_STREAMS, STREAMS_MAX);
-                Scope::Few { most }
+            self.streams.is_last_day = later == 0;
+            if is_full || !self.days[0].select(search, &mut self.streams, span, into)? {
+                return Ok(false);
             }
-        };
-        let deletions = self.deletes.overlapping(&tenant, range);
-        let is_one_of_many = matches!(scope, Scope::Ids(_));
-        let (mut in_place, mut read) = (in_place.filter(|_| self.view.for_hub().is_none()), Vec::new());
-        let is_damaged = |chunk: &PackedChunk| self.damaged.contains(&chunk.record.object_key);
-        let mut shortcut = |stream: &StreamRef<'_>, chunks: &[PackedChunk]| {
-            let is_copy = || stream.labels().iter().any(|(name, _)| *name == FORWARDED_LABEL);
-            let may_hide = |deletion: &Arc<Deletion>| {
-                deletion.selects_pairs(stream.labels())
-                    && !chunks.iter().all(|chunk| self.packs.verdicts.spares(deletion, chunk))
+            self.days.pop_front();
+        }
+        Ok(true)
+    }
+}
+
+/// What a query has yet to select.
+struct Remaining {
+    search: Search,
+    current: Option<TenantSearch>,
+    /// The tenants after it, each with the streams that the caller may read.
+    tenants: VecDeque<(Arc<str>, StreamFilter)>,
+}
+
+impl Remaining {
+    fn is_empty(&self) -> bool {
+        self.current.is_none() && self.tenants.is_empty()
+    }
+
+    fn select(&mut self, span: Span, selection: &mut Selection) -> Result<(), QueryError> {
+        loop {
+            let mut tenant: TenantSearch = match self.current.take() {
+                Some(tenant) => tenant,
+                None => match self.tenants.pop_front() {
+                    Some((tenant, visible)) => TenantSearch::new(&self.search, tenant, visible, span)?,
+                    None => return Ok(()),
+                },
             };
-            // Nothing can interrupt a batch, so one that is too large must be split.
-            let has_room = is_one_of_many || read.len() < STREAMS_MAX;
-            let is_read = in_place.as_mut().is_some_and(|in_place| {
-                has_room
-                    && !is_copy()
-                    && !chunks.iter().any(is_damaged)
-                    && !deletions.iter().any(may_hide)
-                    && in_place.read(stream, chunks, is_one_of_many)
-            });
-            read.extend(is_read.then_some(stream.id));
-            is_read
-        };
-        let visible = &self.visible[&tenant];
-        let search = Search {
-            tenant: &tenant,
-            matchers,
-            by_any_name: &self.by_any_name,
-            visible,
-            range,
-            share: &context.share,
-            sought,
-            parsed,
-            scope,
-        };
-        let mut memory = SelectionMemory { reservation: budget::reservation(), exhausted: None };
-        let selection = match search.select(self.ingester.heads(), &self.index, &mut shortcut, &mut memory) {
-            Err(QueryError::TooManyStreams) if matches!(search.scope, Scope::Few { .. }) => {
-                in_place.into_iter().for_each(|in_place| in_place.discard());
-                let ranges = id_ranges(self.streams_per_day(&tenant, span).div_ceil(BATCH_STREAMS));
-                return Ok(SelectedStreams::Split(
-                    ranges.map(|ids| Batch { tenant: tenant.clone(), ids: Some(ids) }).collect(),
-                ));
-            }
-            selected => selected.map_err(|error| memory.exhausted.map_or(error, QueryError::from))?,
-        };
-        read.sort();
-        read.dedup();
-        read.retain(|id| !selection.contains_key(id));
-        let (mut streams, mut tasks) = (read.len(), Vec::with_capacity(selection.len()));
-        let mut renamed = Vec::new();
-        for (stored, mut parts) in selection {
-            parts.hide(&deletions);
-            let damaged = parts.packed.iter().filter(|chunk| is_damaged(chunk));
-            parts.damaged = damaged.map(|packed| (packed.chunk.first_ts, packed.chunk.last_ts)).collect();
 
-            if let Some(id) = self.apply_view(&tenant, stored, &mut parts) {
-                renamed.extend((id != stored).then_some((id, stored)));
-                streams += 1;
-                add_tasks(&tenant, (id, parts), span, &mut tasks);
+            if !tenant.select(&self.search, span, selection)? {
+                self.current = Some(tenant);
+                return Ok(());
             }
+            selection.memory.absorb(tenant.streams.into_memory());
         }
-        for task in tasks.iter_mut().filter(|task| task.has_deletions()) {
-            task.is_spared = is_spared(&self.packs, task);
-        }
-        Ok(SelectedStreams::Tasks { streams, tasks, renamed, memory: memory.reservation })
-    }
-
-    /// Gives a stream the labels that the query shows, and hides the lines that a site has counted. Returns the ID of the
-    /// stream in results, or `None` if all its lines are hidden.
-    fn apply_view(&self, tenant: &str, mut id: StreamId, parts: &mut StreamParts) -> Option<StreamId> {
-        let visible = self.view.visible_ranges(tenant, &parts.labels);
-        if let Some(renamed) = self.view.rename(tenant, &parts.labels) {
-            for deletion in &mut parts.deletions {
-                *deletion = Arc::new(deletion.with_stored_labels(&parts.labels));
-            }
-            (id, parts.labels) = renamed;
-        }
-        if let Some(visible) = visible {
-            visible.first()?;
-            parts.packed.retain(|PackedChunk { chunk, .. }| {
-                visible.iter().any(|(first, last)| *first <= chunk.last_ts && chunk.first_ts <= *last)
-            });
-            let hidden = subtract(&[(i64::MIN, i64::MAX)], visible);
-            parts.deletions.extend(hidden.into_iter().map(|range| Arc::new(Deletion::of_range(range))));
-        }
-        if self.context.query.tenants.len() > 1 {
-            parts.labels = with_tenant(&parts.labels, tenant);
-        }
-        Some(id)
-    }
-
-    /// Estimates the number of a tenant's streams on the busiest day of a span, scaled up for long spans.
-    /// Unreadable days are ignored here, because the search reports them.
-    fn streams_per_day(&self, tenant: &str, span: Span) -> usize {
-        let mut days = self.index.days().unwrap_or_default();
-        days.retain(|day| (Day::of(span.first)..=Day::of(span.last)).contains(day));
-        let count = |day: &Day| self.index.day(*day).ok()??.overview().ok().map(|day| day.streams_of(tenant));
-        let most = days.iter().filter_map(count).max().unwrap_or(0) as usize;
-        most * days.len().div_ceil(BATCH_DAYS) + self.ingester.heads().len()
     }
 }
 
-/// The batches that a query has yet to select.
+/// Returns the batches of a query.
 pub(crate) struct BatchCursor<'q> {
     exec: &'q Exec,
-    chooser: Arc<BatchSelector>,
-    batches: VecDeque<Batch>,
+    remaining: Option<Box<Remaining>>,
     /// The ID in results and the stored ID of each stream that was returned last, if they differ.
     renamed: Vec<(StreamId, StreamId)>,
     /// Covers the tasks that were returned last.
@@ -283,47 +163,40 @@ impl BatchCursor<'_> {
         self.renamed.iter().find(|(shown, _)| *shown == id).map_or(id, |(_, stored)| *stored)
     }
 
-    /// Returns the scan tasks of the next streams within a span, or `None` if no streams are left.
+    /// Returns the next scan tasks within a span, or `None` if none are left. The span must not grow from call to call.
     pub(crate) async fn next(
         &mut self,
         span: Span,
         diagnostics: &mut QueryDiagnostics,
     ) -> Result<Option<Vec<ScanTask>>, QueryError> {
-        self.next_reading(span, diagnostics, &mut Vec::<()>::new()).await
+        self.next_with(span, Vec::new(), diagnostics).await
     }
 
-    /// Like `next`, but omits what `readers` read in place. Each concurrently selected batch uses one reader.
-    pub(crate) async fn next_reading<R: InPlace>(
+    /// Like [`Self::next`], but adds the tasks to an empty collector.
+    pub(crate) async fn next_with<C: Collector>(
         &mut self,
         span: Span,
+        tasks: C,
         diagnostics: &mut QueryDiagnostics,
-        readers: &mut Vec<R>,
-    ) -> Result<Option<Vec<ScanTask>>, QueryError> {
+    ) -> Result<Option<C>, QueryError> {
         self.memory = Reservation::default();
-        self.renamed.clear();
-        if self.batches.is_empty() {
+        let Some(mut remaining) = self.remaining.take().filter(|remaining| !remaining.is_empty()) else {
             return Ok(None);
-        }
-        let (mut choosing, mut all) = (Vec::new(), Vec::new());
-        for batch in self.batches.drain(..self.batches.len().min(BATCHES_AT_ONCE)) {
-            let (chooser, mut reader) = (self.chooser.clone(), readers.pop());
-            let choose =
-                move || (chooser.choose(batch, span, reader.as_mut().map(|reader| reader as _)), reader);
-            choosing.push(self.exec.run(Lane::Disk, choose));
-        }
-        for (chosen, reader) in join_all(choosing).await {
-            readers.extend(reader);
-            match chosen? {
-                SelectedStreams::Split(batches) => self.batches.extend(batches),
-                SelectedStreams::Tasks { tasks, streams, renamed, memory } => {
-                    self.renamed.extend(renamed);
-                    self.memory.absorb(memory);
-                    diagnostics.stats.streams += streams as u64;
-                    all.extend(tasks);
-                }
-            }
-        }
-        Ok(Some(all))
+        };
+
+        let select = move || {
+            let mut selection =
+                Selection { streams: 0, renamed: Vec::new(), memory: budget::reservation(), tasks };
+
+            remaining.select(span, &mut selection).map(|()| (remaining, selection))
+        };
+        let (remaining, selection) = self.exec.run(Lane::Disk, select).await?;
+
+        diagnostics.stats.streams += selection.streams as u64;
+        self.remaining = Some(remaining);
+        self.renamed = selection.renamed;
+        self.memory = selection.memory;
+        Ok(Some(selection.tasks))
     }
 
     /// Returns the scan tasks of all streams at once, for at most [`STREAMS_MAX`] streams.
@@ -341,6 +214,8 @@ impl BatchCursor<'_> {
             budget::hold(bytes)?;
             all.extend(tasks);
         }
+
+        budget::hold((diagnostics.stats.streams - before) as usize * STREAM_BYTES)?;
         Ok(all)
     }
 }
@@ -370,7 +245,7 @@ impl Querier {
         let (by_any_name, matchers) =
             matchers.into_iter().partition(|matcher| has_any_name && matcher.name == STORED_LABEL);
 
-        let chooser = BatchSelector {
+        let search = Search {
             ingester: self.ingester.clone(),
             index: self.index.clone(),
             deletes: self.deletes.clone(),
@@ -379,16 +254,17 @@ impl Querier {
             context: context.clone(),
             matchers,
             by_any_name,
-            visible: asked.iter().map(|tenant| (tenant.clone(), self.visible(tenant))).collect(),
             sought: sought.clone(),
             parsed: parsed.iter().filter(|label| self.view.is_indexed(label)).cloned().collect(),
             view: self.view.clone(),
+            bytes_max: (self.env.exec.budget().query_bytes_max() / BATCH_SHARE)
+                .clamp(BATCH_BYTES_MIN, BATCH_BYTES_MAX),
         };
-        let batches = asked.into_iter().map(|tenant| Batch { tenant, ids: None }).collect();
+        let tenants = asked.into_iter().map(|tenant| (tenant.clone(), self.visible(&tenant))).collect();
+
         Ok(BatchCursor {
             exec: &self.env.exec,
-            chooser: Arc::new(chooser),
-            batches,
+            remaining: Some(Box::new(Remaining { search, current: None, tenants })),
             renamed: Vec::new(),
             memory: Reservation::default(),
         })

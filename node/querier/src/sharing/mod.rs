@@ -26,6 +26,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::assignment::{Assignment, assign, large_streams, text_bytes};
 use self::named_task::{NamedTask, ScanRequest};
+use crate::columns::tables::{Batch, TableJob, read_tables};
 use crate::frontend::cluster_view::ClusterView;
 use crate::frontend::shard_reader::ShardReader;
 use crate::response::diagnostics::QueryDiagnostics;
@@ -78,6 +79,19 @@ impl<'a, Q: Subquery, J: Job> SharedScan<'a, Q, J> {
     ) -> Self {
         let (helped, failed) = (BTreeMap::new(), BTreeSet::new());
         SharedScan { querier, subquery, context, job, workers, limit, covered_bytes: 0, helped, failed }
+    }
+
+    /// Reads the tables of a batch on this node, and returns the tasks that are left.
+    pub(crate) async fn read_tables(&mut self, batch: Batch) -> Result<Vec<ScanTask>, QueryError>
+    where
+        J: TableJob,
+    {
+        let (querier, workers) = (self.querier, std::mem::take(&mut self.workers));
+        let (tasks, workers) =
+            read_tables(&querier.env.exec, &querier.packs, self.job, batch, workers).await?;
+
+        self.workers = workers;
+        Ok(tasks)
     }
 
     /// Scans tasks on this node.

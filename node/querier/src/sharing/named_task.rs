@@ -59,13 +59,7 @@ fn resolve(named: &[NamedTask], selected: &[ScanTask]) -> Option<Vec<ScanTask>> 
     }
     let task_of = |named: &NamedTask| {
         let (stream, _) = *chunks.get(&named.parts.first()?.0)?;
-        let mut task = ScanTask {
-            stream: stream.clone(),
-            parts: Vec::new(),
-            first: named.first,
-            last: named.last,
-            is_spared: false,
-        };
+        let mut task = ScanTask::new(stream, Default::default(), (named.first, named.last));
         for (name, blocks) in &named.parts {
             let (owner, source) = *chunks.get(name)?;
             let is_valid = owner.id == stream.id && !blocks.is_empty() && blocks.end <= source.times().len();

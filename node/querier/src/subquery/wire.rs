@@ -98,7 +98,7 @@ impl<W> Message<W> {
         // This node's memory budget applies too, regardless of the request.
         let limits = EvalLimits { answer_series_max, leaf_series_max, points_max, leaf_bytes_max };
         let levels = tenants.iter().cloned().zip(levels).collect();
-        let context = QueryContext { tenants, levels, limits, timeout, explain: sent.explain };
+        let context = QueryContext { tenants, levels, limits, timeout, explain: sent.explain, fields: None };
         Ok(SubqueryContext {
             query: Arc::new(context),
             share: TokenRangeSet::of_arcs(&sent.ranges),
@@ -178,7 +178,8 @@ mod tests {
 
     use super::{Frame, Message};
     use crate::QueryContext;
-    use crate::merge::log_query::{FoundLines, LogRequest};
+    use crate::merge::found_lines::FoundLines;
+    use crate::merge::log_query::LogRequest;
     use crate::merge::metric_query::MetricRequest;
     use crate::read_repair::{Unconfirmed, UnconfirmedItem};
     use crate::subquery::SubqueryContext;
@@ -190,7 +191,14 @@ mod tests {
         let sources = LevelSources::new(vec!["prio".into()], 3);
         let levels = BTreeMap::from([(tenants[0].clone(), Some(sources.into())), (tenants[1].clone(), None)]);
         let timeout = Duration::from_secs(7);
-        let context = QueryContext { tenants, levels, limits: EvalLimits::DEFAULT, timeout, explain: true };
+        let context = QueryContext {
+            tenants,
+            levels,
+            limits: EvalLimits::DEFAULT,
+            timeout,
+            explain: true,
+            fields: None,
+        };
         let share = TokenRangeSet::of([TokenRange { first: Token(5), last: Token(9) }]);
         let push = PushId { origin: u64::MAX, sequence: 3 };
         let item = UnconfirmedItem::Push(push);

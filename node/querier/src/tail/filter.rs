@@ -1,6 +1,5 @@
 //! Applies a tail's matchers and pipeline to a push, in parts, because parsed lines can be much larger than their push.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use grapevine_ingest::deletes::matcher::Deletion;
@@ -10,19 +9,16 @@ use grapevine_logql::pipeline::{Options, Pipeline, Wanted};
 use grapevine_storage::entry::EntryRef;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::merge::log_query::share;
-use crate::request::memory::pairs_bytes;
+use crate::merge::line_labels::SharedLabels;
 use crate::response::error::{QueryError, stage_error};
-use crate::response::result::{LineLabels, LogLine};
+use crate::response::result::LogLine;
 use crate::select::compile;
 use crate::view::View;
 use crate::view::labels::FORWARDED_LABEL;
 
 /// The approximate memory of a line, if it shares its labels with no other.
 pub fn line_bytes(LogLine { line, labels, .. }: &LogLine) -> usize {
-    let LineLabels { stream, metadata, parsed } = &**labels;
-
-    160 + line.len() + pairs_bytes(stream) + pairs_bytes(metadata) + pairs_bytes(parsed)
+    160 + line.len() + labels.bytes()
 }
 
 /// The next entry of a push.
@@ -113,7 +109,7 @@ impl TailFilter {
 
         let shown: Vec<(&str, &str)> = shown.iter().collect();
         let mut stages = self.pipeline.stream(&shown, &self.options);
-        let (mut known, mut goes_on) = (BTreeMap::new(), true);
+        let (mut known, mut goes_on) = (SharedLabels::default(), true);
 
         while goes_on && index < stream.len() {
             push.with_entry(stream, index, |entry: EntryRef<'_>| {
@@ -126,7 +122,7 @@ impl TailFilter {
 
                 let id = [stream.id().0.to_le_bytes(), entry.hash().0.to_le_bytes()].concat();
                 let id = xxh3_128(&[&id[..], &entry.timestamp.to_le_bytes()].concat()).max(1);
-                let labels = share(&mut known, outcome.labels);
+                let labels = known.of(outcome.labels).0;
                 goes_on =
                     visit(id, LogLine { timestamp: entry.timestamp, line: outcome.line.to_vec(), labels });
             });

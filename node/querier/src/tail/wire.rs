@@ -15,7 +15,7 @@ use grapevine_logql::print::to_query;
 use grapevine_storage::stream::{Labels, StreamId};
 
 use super::filter::line_bytes;
-use crate::merge::log_query::{FoundLines, in_items};
+use crate::merge::found_lines::{FoundLines, in_items};
 use crate::response::result::{LogLine, Pairs};
 use crate::subquery::selectors::log_of;
 use crate::subquery::wire::WireLevels;
@@ -130,7 +130,7 @@ impl CursorResponse {
 
 /// Describes a line that is dropped.
 pub(super) fn missed(line: &LogLine) -> Missed {
-    Missed { labels: Labels::new(line.labels.stream.clone()), timestamp: line.timestamp }
+    Missed { labels: Labels::of_borrowed(line.labels.stream.iter().collect()), timestamp: line.timestamp }
 }
 
 impl Batch {

@@ -88,6 +88,11 @@ impl View {
         Some((id, if view.has_tenant_label { with_tenant(&labels, &view.tenant) } else { labels }))
     }
 
+    /// Whether a stream keeps its ID, its labels and all its lines.
+    pub(crate) fn shows_as_stored(&self, stored: &[(&str, &str)]) -> bool {
+        self.for_hub().is_none() && stored.iter().all(|(name, _)| *name != FORWARDED_LABEL)
+    }
+
     /// The labels of a stream in results.
     pub(crate) fn labels(&self, stored: &Labels) -> Labels {
         // The tenant affects only the ID.

@@ -69,7 +69,6 @@ impl SiteLabel {
 
     /// Whether a site may return a line.
     pub(crate) fn allows_line(self, site: &str, line: &LogLine) -> bool {
-        let labels = [&line.labels.stream, &line.labels.metadata, &line.labels.parsed].into_iter().flatten();
-        self.allows(site, labels.map(|(name, value)| (name.as_str(), value.as_str())))
+        self.allows(site, line.labels.iter())
     }
 }

@@ -16,6 +16,7 @@ differences from Loki's API.
 - **Authentication.** If `http.users` is set, clients send a password (basic authentication) or a bearer token, and need the
   permission in the tables below. `write` includes `push`, and `admin` includes `metrics`. See [security](security.md).
 - **Tenants.** With `tenancy = \"header\"`, the header `X-Scope-OrgID` names the tenant. A query can name several, as in `a|b`.
+  Each stream then has the label `__tenant_id__`.
 - **Partial results.** If some data could not be read, a query response says so in its `warnings` field. `warningDetails` has
   their [kinds and subjects](durability.md#partial-results).
 ";

@@ -27,6 +27,13 @@ fn errors_are_counted_exactly_from_summaries_unless_a_replica_is_missing() {
 }
 
 #[test]
+fn a_table_adds_only_the_chunks_that_a_query_has_selected() {
+    let site = file(include_str!("../fixed_faults/wrong-summaries.toml"));
+
+    assert_detects(&search(site.path(), ""), 1..4, "counts-unselected-members", "NoDuplicates");
+}
+
+#[test]
 fn results_warn_about_copies_that_wait_for_room() {
     let site = file(include_str!("../fixed_faults/waiting-copies.toml"));
     assert_detects(&search(site.path(), ""), 1..2, "hides-waiting-copies", "Completeness");

@@ -36,6 +36,8 @@ const STRIPE_BLOCKS: usize = 512;
 const READ_BYTES_MAX: u64 = (1 << LENGTH_BITS) - 1;
 /// The start of the key of such a file.
 const KEY_PREFIX: u128 = 0x5712_19e5;
+/// The same if its numbers are not those of the pack's chunks.
+const TABLE_KEY_PREFIX: u128 = 0x5712_7ab1;
 const KEY_PREFIX_SHIFT: u32 = 96;
 
 /// The records of one block, by the keys of their columns.
@@ -46,8 +48,17 @@ pub fn striped_key(hash: u128) -> ColumnKey {
     ColumnKey(KEY_PREFIX << KEY_PREFIX_SHIFT | hash >> (u128::BITS - KEY_PREFIX_SHIFT))
 }
 
+/// The same for a *table*: a file whose records describe several chunks each, and have numbers of their own.
+pub fn table_key(hash: u128) -> ColumnKey {
+    ColumnKey(TABLE_KEY_PREFIX << KEY_PREFIX_SHIFT | hash >> (u128::BITS - KEY_PREFIX_SHIFT))
+}
+
 pub(crate) fn is_striped(key: ColumnKey) -> bool {
     key.0 >> KEY_PREFIX_SHIFT == KEY_PREFIX
+}
+
+pub(crate) fn is_table(key: ColumnKey) -> bool {
+    key.0 >> KEY_PREFIX_SHIFT == TABLE_KEY_PREFIX
 }
 
 fn record_seed(file: &ColumnFile, column: u64, chunk: u32, block: usize) -> u32 {
@@ -72,9 +83,9 @@ pub struct StripeWriter {
 }
 
 impl StripeWriter {
-    /// Starts on a pack with this number of chunks. `key` must come from [`striped_key`].
+    /// Starts on a pack with this number of chunks. `key` must come from [`striped_key`] or [`table_key`].
     pub fn new(store: ColumnStore, pack: PackId, key: ColumnKey, pack_chunks: u32) -> Self {
-        assert!(is_striped(key));
+        assert!(is_striped(key) || is_table(key));
 
         StripeWriter {
             store,

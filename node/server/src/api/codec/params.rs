@@ -1,6 +1,9 @@
 //! Parses the parameters that the query endpoints share, from the URL or a form body. Defaults, limits, error texts and the
 //! order of the checks are Loki's, so a request with two mistakes gets the same error as from Loki.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use grapevine_logql::quantity::parse_prometheus_duration;
 
 use super::error::ApiError;
@@ -62,6 +65,8 @@ pub struct RangeParams {
     pub in_part: bool,
     /// Whether this is a window of an export, whose `limit` the node has chosen.
     pub is_export: bool,
+    /// The comparable names of the parsed labels that an export sends, or `None` for all.
+    pub fields: Option<Arc<BTreeSet<String>>>,
     /// The client's `X-Query-Tags` header.
     pub tags: String,
 }
@@ -143,6 +148,7 @@ impl Params {
             cursor: self.get("cursor").map(str::to_owned),
             in_part: false,
             is_export: false,
+            fields: None,
             tags: String::new(),
         })
     }

@@ -135,7 +135,7 @@ pub(crate) fn write_streams(
 ) {
     let mut groups: BTreeMap<Vec<(&str, &str)>, Vec<Entry<'_>>> = BTreeMap::new();
     for (at, line) in lines.iter().enumerate() {
-        let key = if categorize { borrowed(&line.labels.stream) } else { line.labels.merged() };
+        let key = if categorize { line.labels.stream.iter().collect() } else { line.labels.merged() };
         groups.entry(key).or_default().push((line, summaries.get(at)));
     }
     list(out, groups, |out, (labels, lines)| write_stream(out, &labels, lines, categorize));
@@ -147,7 +147,7 @@ pub(crate) fn write_runs(out: &mut Vec<u8>, lines: &[LogLine], summaries: &[Line
     let mut summaries = summaries.iter();
 
     list(out, runs(lines), |out, run| {
-        let labels = if categorize { borrowed(&run[0].labels.stream) } else { run[0].labels.merged() };
+        let labels = if categorize { run[0].labels.stream.iter().collect() } else { run[0].labels.merged() };
         write_stream(out, &labels, run.iter().map(|line| (line, summaries.next())), categorize);
     });
 }
@@ -195,7 +195,7 @@ fn write_categories(out: &mut Vec<u8>, labels: &LineLabels, mut first: bool) {
         }
         write(out, name);
         out.push(b':');
-        write_labels(out, &borrowed(pairs));
+        write_labels(out, &Vec::from_iter(pairs.iter()));
     }
 }
 
@@ -264,10 +264,6 @@ fn write(out: &mut Vec<u8>, value: &(impl Serialize + ?Sized)) {
     serde_json::to_writer(out, value).expect("a Vec takes whatever is written to it");
 }
 
-fn borrowed(pairs: &[(String, String)]) -> Vec<(&str, &str)> {
-    pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
-}
-
 /// The query statistics in Loki's format.
 pub fn stats(stats: &Stats) -> serde_json::Value {
     let seconds = stats.elapsed.as_secs_f64();
@@ -334,10 +330,10 @@ mod tests {
     use super::{gzip, takes_gzip, write_point, write_streams};
 
     fn lines() -> Vec<LogLine> {
-        let pairs = |name: &str, value: &str| vec![(name.to_owned(), value.to_owned())];
+        let pairs = |name: &str, value: &str| [(name, value)].into_iter().collect();
         let labels = |id: &str| {
             let (stream, metadata) = (pairs("app", "a"), pairs("id", id));
-            Arc::new(LineLabels { stream, metadata, parsed: Vec::new() })
+            Arc::new(LineLabels::new([stream, metadata, Default::default()]))
         };
         let line =
             |timestamp, text: &[u8], id| LogLine { timestamp, line: text.to_vec(), labels: labels(id) };

@@ -129,7 +129,9 @@ mod tests {
 
     #[test]
     fn lines_carry_their_time_as_text() {
-        let labels = Arc::new(LineLabels { stream: vec![("a".into(), "b".into())], ..LineLabels::default() });
+        let labels = Arc::new(LineLabels::new(
+            [&[("a", "b")][..], &[], &[]].map(|list| list.iter().copied().collect()),
+        ));
         let line = LogLine { timestamp: 1_700_000_000_500_000_000, line: b"x".to_vec(), labels };
         let expected =
             json!([{"labels": "{a=\"b\"}", "entries": [{"ts": "2023-11-14T22:13:20.5Z", "line": "x"}]}]);

@@ -149,7 +149,8 @@ pub(crate) async fn answer_range(
     params.bounds = guard::look_back(&limits, params.bounds, service.env.clock.now());
     guard::check_length(&limits, params.bounds)?;
     reach::check(service, tenants, &expr, params.bounds).await?;
-    let mut context = QueryContext { explain: params.explain, ..query_context(service, tenants) };
+    let (explain, fields) = (params.explain, params.fields.clone());
+    let mut context = QueryContext { explain, fields, ..query_context(service, tenants) };
     if params.in_part {
         context.limits.answer_series_max = usize::MAX;
     }

@@ -238,7 +238,8 @@ pub(crate) static DELETION: Section = Section {
             paths: "/loki/api/v1/delete",
             handler: |methods| on(methods, delete::list),
             class: Class::LISTING,
-            description: "Lists the tenant's delete requests and their status. Only a user with `delete` sees their queries.",
+            description: "Lists the tenant's delete requests and their status: `received`, a progress such as `40% Complete`, \
+                or `processed`. Only a user with `delete` sees their queries.",
         },
         Route {
             methods: "POST PUT",

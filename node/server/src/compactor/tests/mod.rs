@@ -7,6 +7,7 @@ mod index;
 mod others;
 mod restored;
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::path::PathBuf;
 
@@ -14,10 +15,10 @@ use grapevine_base::disk::Watermark;
 use grapevine_base::runtime::env::WallClock;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_ingest::push::request::Endpoint;
-use grapevine_querier::select::select;
 use grapevine_querier::subquery::completeness::incomplete_days;
-use grapevine_storage::index::{Day, TimeRange};
+use grapevine_storage::index::{Day, Snapshot, TimeRange};
 use grapevine_storage::pack::PackReader;
+use grapevine_storage::stream::Labels;
 
 use super::Compactor;
 use crate::distributor::PushHeaders;
@@ -73,13 +74,22 @@ impl Bed {
 
     /// The apps whose streams a query finds, and how many chunks they have.
     fn found(&self) -> Vec<(String, usize)> {
-        let heads = self.node.ingester.heads();
-        let selection =
-            select(heads, &self.node.index, "fake", &[], TimeRange::ALL, &TokenRangeSet::all()).unwrap();
-        let app = |labels: &grapevine_storage::stream::Labels| labels.get("app").unwrap_or("").to_owned();
-        let mut found: Vec<_> = selection.values().map(|s| (app(&s.labels), s.packed.len())).collect();
-        found.sort();
-        found
+        let app = |labels: &Labels| labels.get("app").unwrap_or("").to_owned();
+        let heads = self.node.ingester.heads().of_tenant("fake", Day::of(i64::MIN), Day::of(i64::MAX));
+        let in_heads = heads.iter().filter(|head| !head.extents().concat().is_empty());
+        let mut found: BTreeMap<String, usize> = in_heads.map(|head| (app(&head.labels), 0)).collect();
+
+        for day in self.node.index.days().unwrap() {
+            let count = |snapshot: &Snapshot<'_>| {
+                for stream in snapshot.select("fake", &[], TimeRange::ALL, usize::MAX)? {
+                    let chunks = snapshot.chunks_of("fake", stream.id, TimeRange::ALL)?;
+                    *found.entry(app(&stream.labels)).or_default() += chunks.len();
+                }
+                Ok(())
+            };
+            self.node.index.day(day).unwrap().unwrap().read(count).unwrap();
+        }
+        found.into_iter().collect()
     }
 
     fn objects(&self) -> Vec<PathBuf> {

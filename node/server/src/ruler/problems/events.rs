@@ -102,7 +102,8 @@ impl Survey<'_> {
 /// What a line says, if it may be one of systemd. Its unit is empty unless it is one for certain.
 pub(super) fn event_of(line: &LogLine) -> Option<Event> {
     let step: Step = Step::of(&String::from_utf8_lossy(&line.line))?;
-    let [labels, metadata] = [&line.labels.stream, &line.labels.metadata].map(|labels| pairs(labels));
+    let [labels, metadata] =
+        [&line.labels.stream, &line.labels.metadata].map(|list| Vec::from_iter(list.iter()));
     let value_of = |name: &str| labels.iter().find(|label| label.0 == name).map(|label| label.1.to_owned());
 
     let mut services = StreamServices::new(&labels);
@@ -119,8 +120,4 @@ pub(super) fn event_of(line: &LogLine) -> Option<Event> {
         unit,
         service,
     })
-}
-
-pub(super) fn pairs(labels: &[(String, String)]) -> Vec<(&str, &str)> {
-    labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
 }

@@ -14,7 +14,7 @@ use grapevine_ruler::problems::lifecycle::Step;
 use grapevine_ruler::problems::{Error, MINUTE, Problem};
 
 use super::Survey;
-use super::events::{event_of, pairs};
+use super::events::event_of;
 
 /// How far before its failure a unit's last lines are looked for, ns.
 const LOOKBACK: i64 = 10 * MINUTE;
@@ -110,7 +110,7 @@ fn lines_of_failed_unit(line: &LogLine) -> Option<LogExpr> {
 }
 
 fn describes_unit(line: &LogLine) -> bool {
-    let mut services = StreamServices::new(&pairs(&line.labels.stream));
+    let mut services = StreamServices::new(&Vec::from_iter(line.labels.stream.iter()));
 
-    services.unit_of_line(&line.line, &pairs(&line.labels.metadata)).is_some()
+    services.unit_of_line(&line.line, &Vec::from_iter(line.labels.metadata.iter())).is_some()
 }

@@ -16,3 +16,4 @@ mod sites;
 mod slices;
 mod streams;
 mod summaries;
+mod tables;

@@ -142,6 +142,7 @@ pub(crate) fn query_context() -> QueryContext {
         limits: LIMITS,
         timeout: Duration::from_secs(3600),
         explain: false,
+        fields: None,
     }
 }
 

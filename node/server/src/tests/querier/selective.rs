@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use grapevine_logql::ast::Expr;
-use grapevine_querier::response::result::{LogLine, QueryResult, Value};
+use grapevine_querier::response::result::{QueryResult, Value};
 use grapevine_querier::{LogQuery, Querier};
 use grapevine_storage::index::Day;
 use grapevine_storage::testdata::Random;
@@ -16,7 +16,7 @@ const NOW: i64 = 1_700_000_000 * SECOND;
 const DAY: i64 = 86_400 * SECOND;
 const START: i64 = NOW - 7200 * SECOND;
 /// The number of one-line streams. It is enough for a pack to have group filters.
-const QUIET: usize = 1_100;
+const LOW_VOLUME: usize = 1_100;
 /// Lines of a busy stream in one pack: more than 64 KiB of text.
 const BUSY_LINES: usize = 1_400;
 
@@ -39,10 +39,10 @@ fn line(n: usize, random: &mut Random) -> String {
 }
 
 /// Pushes lines into two packs that overlap in time, and returns all the lines.
-async fn fill(bed: &Testbed, quiet: usize) -> BTreeSet<(i64, String)> {
+async fn fill(bed: &Testbed, low_volume: usize) -> BTreeSet<(i64, String)> {
     let mut random = Random(11);
     let mut all = BTreeSet::new();
-    let pods: Vec<String> = (0..quiet).map(|n| n.to_string()).collect();
+    let pods: Vec<String> = (0..low_volume).map(|n| n.to_string()).collect();
     for pack in 0..2 {
         let busy = [("app", "busy")];
         let labels: Vec<[(&str, &str); 2]> =
@@ -133,7 +133,7 @@ async fn find_needles(bed: &Testbed, all: &BTreeSet<(i64, String)>) {
 #[tokio::test]
 async fn search_terms_of_every_kind_are_found_wherever_they_are_stored() {
     let bed = Testbed::new(NOW, &[]).await;
-    find_needles(&bed, &fill(&bed, QUIET).await).await;
+    find_needles(&bed, &fill(&bed, LOW_VOLUME).await).await;
     // Group filters exclude nearly all low-volume streams before any is read.
     let absent = run_query(&bed, r#"|= "certificate expired""#, true).await;
     assert!(absent.stats.streams < 100, "{} streams were looked at", absent.stats.streams);
@@ -142,7 +142,7 @@ async fn search_terms_of_every_kind_are_found_wherever_they_are_stored() {
 #[tokio::test]
 async fn low_volume_streams_share_bloom_filters_after_compaction_and_deletion() {
     let bed = Testbed::new(NOW, &[]).await;
-    fill(&bed, QUIET).await;
+    fill(&bed, LOW_VOLUME).await;
     let looked_at = async || run_query(&bed, r#"|= "certificate expired""#, true).await.stats.streams;
     bed.set_clock(NOW + DAY);
     bed.node.compactor.compact().await.unwrap();
@@ -302,8 +302,7 @@ async fn a_parsed_label_filter_reads_only_chunks_that_may_match() {
     let look = async |label: &str| {
         let answer = run_query(&bed, &format!(r#"| json | {label}="visitor-84711""#), true).await;
         let Value::Lines(lines) = answer.value else { panic!("lines were asked for") };
-        let app = |line: &LogLine| line.labels.stream.iter().find(|(name, _)| name == "app").cloned();
-        let apps: BTreeSet<String> = lines.iter().filter_map(app).map(|(_, app)| app).collect();
+        let apps: BTreeSet<&str> = lines.iter().map(|line| line.labels.stream.get("app")).collect();
         (apps.into_iter().collect::<String>(), answer.stats.chunks, answer.stats.chunks_skipped > 0)
     };
     // First with each chunk's own Bloom filter, then with sidecars. Neither applies to the stream's own labels.
@@ -328,7 +327,7 @@ async fn a_parsed_label_filter_reads_only_chunks_that_may_match() {
 #[tokio::test]
 async fn streams_that_fill_several_batches_count_once_and_give_their_first_and_last_lines() {
     const STREAMS: i64 = 5_000;
-    let bed = Testbed::new(NOW, &[]).await;
+    let bed = Testbed::new(NOW, &[("memory.budget", "64MB")]).await;
     let pods: Vec<String> = (0..STREAMS).map(|n| n.to_string()).collect();
     let labels: Vec<_> =
         (0..).zip(&pods).map(|(n, pod)| [("app", ["a", "b"][n % 2]), ("pod", pod)]).collect();

@@ -15,7 +15,7 @@ const ALL: &str = r#"{service_name=~".+"}"#;
 const COPIES: i64 = 300;
 
 /// With this setting, a node stores `service_name` as release 0.7.0 did.
-const AS_SENT: (&str, &str) = ("limits.discover_service_name", "[]");
+pub(super) const AS_SENT: (&str, &str) = ("limits.discover_service_name", "[]");
 
 const TRACEBACK: &str =
     "Traceback (most recent call last):\n  File \"a.py\", line 5, in load\nKeyError: 'sku'";

@@ -1,7 +1,7 @@
 //! Tests flushes and queries with so many low-volume streams that a query needs several batches and a flush
 //! several packs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_storage::testdata::Random;
 
@@ -11,6 +11,8 @@ const NOW: i64 = 1_700_000_000 * SECOND;
 const START: i64 = NOW - 1_000 * SECOND;
 const STREAMS: usize = 9_000;
 const STEP: i64 = 100 * SECOND;
+/// A batch then has about a fifth of the streams.
+const SMALL_BUDGET: (&str, &str) = ("memory.budget", "96MB");
 
 fn app(stream: usize) -> &'static str {
     ["a", "b", "c"][stream % 3]
@@ -48,7 +50,7 @@ async fn assert_counted(bed: &Testbed, lines: &[(usize, i64)]) {
 
 #[tokio::test]
 async fn each_undeleted_line_counts_once_in_its_step_wherever_it_is_stored() {
-    let (bed, mut random) = (Testbed::new(NOW, &[]).await, Random(1));
+    let (bed, mut random) = (Testbed::new(NOW, &[SMALL_BUDGET]).await, Random(1));
     let mut at = |from: i64, seconds: u64| START + (from + random.below(seconds) as i64) * SECOND + 1;
     // Some blocks are within a step, some cross its end, and some precede the first step.
     let mut lines: Vec<_> = (0..STREAMS).flat_map(|n| [(n, at(0, 250)), (n, at(250, 250))]).collect();
@@ -73,7 +75,53 @@ async fn each_undeleted_line_counts_once_in_its_step_wherever_it_is_stored() {
 }
 
 #[tokio::test]
-async fn a_missing_pack_is_reported_when_streams_are_counted_during_the_index_scan() {
+async fn a_stream_counts_once_in_the_statistics_however_many_batches_have_it() {
+    let bed = Testbed::new(NOW, &[SMALL_BUDGET]).await;
+    let days = [NOW - 86_400 * SECOND, NOW - 1];
+    push(&bed, &Vec::from_iter(days.iter().flat_map(|at| (0..STREAMS).map(|n| (n, *at))))).await;
+    bed.flush().await;
+
+    let answer = bed
+        .get(
+            "/loki/api/v1/query",
+            &[("query", r#"sum(count_over_time({app=~".+"}[2d]))"#), ("explain", "true")],
+        )
+        .await;
+    assert_eq!(answer["data"]["result"][0]["value"][1], (2 * STREAMS).to_string());
+    assert!(
+        answer["data"]["explain"].to_string().contains(&format!("streams selected: {STREAMS}")),
+        "{answer}"
+    );
+}
+
+#[tokio::test]
+async fn streams_that_come_and_go_count_once_on_each_of_their_days() {
+    let (bed, mut random) = (Testbed::new(NOW, &[SMALL_BUDGET]).await, Random(2));
+    let days = (0..4).flat_map(|day| (0..STREAMS).map(move |n| (n, NOW - 1 - day * 86_400 * SECOND)));
+    let lines = Vec::from_iter(days.filter(|_| random.below(2) == 0));
+    push(&bed, &lines).await;
+    bed.flush().await;
+    // Some lines are in two packs, and some in a head as well.
+    push(&bed, &Vec::from_iter(lines.iter().copied().step_by(5))).await;
+    bed.flush().await;
+    push(&bed, &Vec::from_iter(lines.iter().copied().step_by(17))).await;
+
+    let query = r#"sum by (app) (count_over_time({app=~".+", app!="b"}[5d]))"#;
+    let answer = bed.get("/loki/api/v1/query", &[("query", query), ("explain", "true")]).await;
+
+    let streams = Vec::from_iter(lines.iter().map(|line| line.0).filter(|stream| app(*stream) != "b"));
+    let series = answer["data"]["result"].as_array().unwrap();
+    assert_eq!(series.len(), 2);
+    for series in series {
+        let expected = streams.iter().filter(|stream| series["metric"]["app"] == app(**stream)).count();
+        assert_eq!(series["value"][1], expected.to_string());
+    }
+    let selected = format!("streams selected: {}", BTreeSet::from_iter(streams).len());
+    assert!(answer["data"]["explain"].to_string().contains(&selected), "{answer}");
+}
+
+#[tokio::test]
+async fn a_missing_pack_of_many_streams_is_reported() {
     let bed = Testbed::new(NOW, &[]).await;
     push(&bed, &Vec::from_iter((0..2_000).flat_map(|n| [(n, START + 1), (n, NOW - 1)]))).await;
     bed.flush().await;

@@ -14,7 +14,7 @@ use grapevine_base::runtime::budget::{self, Account, Busy};
 use grapevine_base::runtime::scan_queue::Client;
 use grapevine_ingest::tenant::tenants;
 use grapevine_logql::reservation::MemoryExhausted;
-use grapevine_logql::series::QueryValue;
+use grapevine_logql::series::{QueryValue, SeriesLabels};
 use grapevine_querier::merge::log_query::lines_bytes;
 use grapevine_querier::request::memory::admission;
 use grapevine_querier::response::result::{LogLine, QueryResult, Value};
@@ -149,8 +149,7 @@ pub(crate) fn labels_json_bytes<'a>(labels: impl Iterator<Item = (&'a str, &'a s
 
 /// The approximate length of an encoded query result.
 pub(crate) fn encoded_bytes(answer: &QueryResult) -> usize {
-    let labels =
-        |pairs: &[(String, String)]| labels_json_bytes(pairs.iter().map(|(n, v)| (n.as_str(), v.as_str())));
+    let labels = |list: &SeriesLabels| labels_json_bytes(list.iter());
     // Values are written without an exponent.
     let point = |value: f64| if value == 0.0 || (1e-4..1e15).contains(&value.abs()) { 40 } else { 350 };
     let line = |line: &LogLine| {
@@ -166,11 +165,11 @@ pub(crate) fn encoded_bytes(answer: &QueryResult) -> usize {
         },
         Value::Numbers(QueryValue::Scalar { .. }) => 0,
         Value::Numbers(QueryValue::Vector(samples)) => {
-            samples.iter().map(|sample| labels(sample.labels.pairs()) + point(sample.value)).sum()
+            samples.iter().map(|sample| labels(&sample.labels) + point(sample.value)).sum()
         }
         Value::Numbers(QueryValue::Matrix(all)) => {
             let points = all.iter().flat_map(|series| &series.points).map(|(_, value)| point(*value));
-            points.sum::<usize>() + all.iter().map(|series| labels(series.labels.pairs())).sum::<usize>()
+            points.sum::<usize>() + all.iter().map(|series| labels(&series.labels)).sum::<usize>()
         }
     }
 }

@@ -1,12 +1,14 @@
 //! Encodes the lines of a window as *frames*: JSON objects, after each of which an export can resume.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use core::fmt::NumBuffer;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use foldhash::fast::RandomState;
 use grapevine_base::runtime::budget;
-use grapevine_logql::labels::comparable_name;
 use grapevine_logql::line_summary::LineSummary;
 use grapevine_logql::reservation::MemoryExhausted;
+use grapevine_logql::series::SeriesLabels;
 use grapevine_querier::response::result::{LineLabels, LogLine};
 use grapevine_querier::response::warnings::{Warning, WarningFields};
 use serde::{Serialize, Serializer};
@@ -48,8 +50,6 @@ pub(super) struct WindowLines {
 pub(super) struct Encoder {
     pub(super) cursor: Cursor,
     pub(super) direction: Direction,
-    /// The [comparable](comparable_name) names of the parsed labels to send, or `None` for all.
-    pub(super) fields: Option<BTreeSet<String>>,
 }
 
 #[derive(Serialize)]
@@ -74,7 +74,13 @@ struct LabelsJson<'a> {
     parsed: Object<'a>,
 }
 
-struct Object<'a>(Vec<&'a (String, String)>);
+impl<'a> LabelsJson<'a> {
+    fn of(LineLabels { stream, metadata, parsed, .. }: &'a LineLabels) -> Self {
+        LabelsJson { stream: Object(stream), structured_metadata: Object(metadata), parsed: Object(parsed) }
+    }
+}
+
+struct Object<'a>(&'a SeriesLabels);
 
 impl Object<'_> {
     fn is_empty(&self) -> bool {
@@ -84,7 +90,7 @@ impl Object<'_> {
 
 impl Serialize for Object<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_map(self.0.iter().map(|(name, value)| (name, value)))
+        to.collect_map(self.0.iter())
     }
 }
 
@@ -95,10 +101,12 @@ impl Serialize for Entry<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let Entry(LogLine { timestamp, line, .. }, labels, summary) = self;
         let text = str::from_utf8(line).map_or_else(|_| String::from_utf8_lossy(line), Into::into);
+        let mut digits = NumBuffer::new();
+        let time: &str = timestamp.format_into(&mut digits);
 
         match summary {
-            Some(summary) => (format_args!("{timestamp}"), text, labels, summary).serialize(to),
-            None => (format_args!("{timestamp}"), text, labels).serialize(to),
+            Some(summary) => (time, text, labels, summary).serialize(to),
+            None => (time, text, labels).serialize(to),
         }
     }
 }
@@ -108,8 +116,8 @@ impl Encoder {
     pub(super) fn encode(&self, window: &WindowLines) -> Result<VecDeque<Frame>, MemoryExhausted> {
         let mut frames: VecDeque<Frame> = VecDeque::new();
         let mut memory = budget::reservation();
-        let mut indexes: BTreeMap<*const LineLabels, usize> = BTreeMap::new();
-        let mut is_wanted: BTreeMap<&str, bool> = BTreeMap::new();
+        // It is never iterated, so its random seed affects no result.
+        let mut indexes: HashMap<*const LineLabels, usize, RandomState> = HashMap::default();
         let mut summaries = window.summaries.iter();
         let mut unsent: &[LogLine] = &window.lines;
 
@@ -124,7 +132,7 @@ impl Encoder {
             let mut labels: Vec<LabelsJson<'_>> = Vec::new();
             let entries = Vec::from_iter(lines.iter().map(|line| {
                 let index = indexes.entry(Arc::as_ptr(&line.labels)).or_insert_with(|| {
-                    labels.push(self.labels_json(&line.labels, &mut is_wanted));
+                    labels.push(LabelsJson::of(&line.labels));
                     labels_from + labels.len() - 1
                 });
                 Entry(line, *index, summaries.next())
@@ -148,24 +156,6 @@ impl Encoder {
             frames.push_back(Frame { json, lines: lines.len(), rest });
         }
         Ok(frames)
-    }
-
-    fn labels_json<'a>(
-        &self,
-        labels: &'a LineLabels,
-        is_wanted: &mut BTreeMap<&'a str, bool>,
-    ) -> LabelsJson<'a> {
-        let parsed = labels.parsed.iter().filter(|(name, _)| {
-            self.fields.as_ref().is_none_or(|fields| {
-                *is_wanted.entry(name).or_insert_with(|| fields.contains(&comparable_name(name)))
-            })
-        });
-
-        LabelsJson {
-            stream: Object(labels.stream.iter().collect()),
-            structured_metadata: Object(labels.metadata.iter().collect()),
-            parsed: Object(parsed.collect()),
-        }
     }
 }
 

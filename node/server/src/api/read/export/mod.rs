@@ -122,8 +122,14 @@ impl Export {
         given: &Params,
     ) -> Result<Self, ApiError> {
         let now: i64 = service.env.clock.now();
-        let params =
-            RangeParams { is_export: true, tags: partial::tags(&headers).to_owned(), ..given.range(now)? };
+        let fields =
+            given.get("fields").map(|names| Arc::new(names.split(',').map(comparable_name).collect()));
+        let params = RangeParams {
+            is_export: true,
+            fields,
+            tags: partial::tags(&headers).to_owned(),
+            ..given.range(now)?
+        };
         let expr: Expr = Querier::parse(&params.query)?;
         if !matches!(expr, Expr::Log(_)) || params.interval > 0 {
             return Err(ApiError::bad(
@@ -142,11 +148,10 @@ impl Export {
         let wanted: usize = if given.get("limit").is_some() { params.limit as usize } else { usize::MAX };
         let bounds: Bounds = guard::look_back(&limits, cursor.bounds(), now);
 
-        let fields = given.get("fields").map(|names| names.split(',').map(comparable_name).collect());
         let summaries = Summaries::new(&service.querier, &service.env.exec, &tenants.0, &expr);
         Ok(Export {
             summaries: summaries.filter(|_| given.wants_summaries()),
-            encoder: Arc::new(Encoder { cursor, direction: params.direction, fields }),
+            encoder: Arc::new(Encoder { cursor, direction: params.direction }),
             windows: Windows::new(bounds, params.direction, wanted, allowance),
             service,
             tenants,

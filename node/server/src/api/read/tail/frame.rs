@@ -101,8 +101,8 @@ mod tests {
 
     #[test]
     fn frames_have_lokis_formats() {
-        let pairs = |name: &str| vec![(name.to_owned(), "1".to_owned())];
-        let labels = LineLabels { stream: pairs("app"), metadata: pairs("id"), parsed: Vec::new() };
+        let pairs = |name: &str| [(name, "1")].into_iter().collect();
+        let labels = LineLabels::new([pairs("app"), pairs("id"), Default::default()]);
         let line = LogLine { timestamp: 7, line: b"x".to_vec(), labels: Arc::new(labels) };
         let lines = std::slice::from_ref(&line);
         let v1 = json!({"streams": [{"stream": {"app": "1", "id": "1"}, "values": [["7", "x"]]}]});
@@ -119,8 +119,8 @@ mod tests {
     #[test]
     fn lines_of_a_frame_stay_in_their_order() {
         let line = |app: &str, timestamp| {
-            let stream = vec![("app".to_owned(), app.to_owned())];
-            let labels = Arc::new(LineLabels { stream, ..LineLabels::default() });
+            let stream = [("app", app)].into_iter().collect();
+            let labels = Arc::new(LineLabels::new([stream, Default::default(), Default::default()]));
             LogLine { timestamp, line: b"x".to_vec(), labels }
         };
         let lines = [line("b", 1), line("b", 2), line("a", 3), line("b", 4)];

@@ -177,8 +177,8 @@ async fn in_query_order(bed: &Testbed, query: &str) -> Vec<(String, Line)> {
     context.levels.insert("fake".into(), None);
     let (found, _) = bed.node.querier.export(&context, &subquery).await.unwrap();
     let lines = found.into_iter().map(|(_, found)| {
-        let (_, app) = found.labels.stream.iter().find(|(name, _)| name == "app").unwrap();
-        (app.clone(), Line { metadata: found.labels.metadata.clone(), ..line(found.timestamp, found.line) })
+        let app = found.labels.stream.get("app").to_owned();
+        (app, Line { metadata: found.labels.metadata.pairs().to_vec(), ..line(found.timestamp, found.line) })
     });
     lines.collect()
 }

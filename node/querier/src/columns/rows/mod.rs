@@ -2,6 +2,8 @@
 //!
 //! They come from the bundle of a block where that suffices. Other lines are parsed into the same columns.
 
+mod tables;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -12,21 +14,20 @@ use grapevine_base::runtime::budget;
 use grapevine_logql::ast::Stage;
 use grapevine_logql::columns::{ColumnPlan, LazyBlock, listed_fields};
 use grapevine_logql::labels::Category;
-use grapevine_logql::pipeline::{Options, Pipeline, Wanted};
+use grapevine_logql::pipeline::{Pipeline, Wanted};
 use grapevine_logql::service::StreamServices;
 use grapevine_logql::{formats, search};
-use grapevine_storage::columns::{ColumnKey, Values, decode_timestamps};
+use grapevine_storage::columns::{ColumnKey, Values};
 use grapevine_storage::pack::Metadata;
 use grapevine_storage::scan::LineFilter;
 
 use super::builder::BlockBuilder;
 use super::bundles::Bundles;
-use super::cache::{ColumnCache, is_quiet};
+use super::cache::ColumnCache;
 use super::lazy::LazyTask;
-use super::level_cells::{Level, keys_of, level_of};
 use super::lines::TextFilters;
 use super::open_parts;
-use super::records::{LAYOUT, Needs, TIMESTAMPS, find, key_of};
+use super::records::{LAYOUT, Needs, find, key_of};
 use super::worker::ColumnWorker;
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::{QueryError, stage_error};
@@ -42,7 +43,10 @@ const BATCH_BYTES: usize = 256 << 10;
 /// The memory of a row with its columns.
 const ROW_BYTES: usize = 256;
 
-/// Some consecutive lines of one stream.
+/// The `detected_level` of a line, and whether it reports a crash without a level of its own.
+type Level = (&'static str, bool);
+
+/// Some consecutive lines. The selected ones are of one stream.
 #[derive(Debug)]
 pub(crate) struct Rows {
     /// The rows that are in the span and pass the stages.
@@ -51,12 +55,34 @@ pub(crate) struct Rows {
     pub(crate) service: String,
     pub(crate) timestamps: Vec<i64>,
     pub(crate) messages: Values,
-    /// The `detected_level` of each row, as a search sees it.
-    pub(crate) levels: Vec<&'static str>,
-    /// The rows that report a crash without a level of their own, in ascending order.
-    pub(crate) crashes: Vec<usize>,
+    level_cells: Values,
+    /// What each of their codes means in the stream.
+    levels: Vec<Level>,
     /// Fields, structured metadata and the labels of parsers.
     pub(crate) fields: Vec<(String, Values)>,
+}
+
+impl Rows {
+    /// The `detected_level` of a row, as a search sees it.
+    pub(crate) fn level(&self, row: usize) -> &'static str {
+        self.levels[self.level_cells.codes()[row] as usize].0
+    }
+
+    /// Whether a row reports a crash without a level of its own.
+    pub(super) fn is_crash(&self, row: usize) -> bool {
+        self.levels[self.level_cells.codes()[row] as usize].1
+    }
+}
+
+/// What each code in a column of levels means. `needs` must be those of a plan for messages.
+fn levels_of(cells: &Values, needs: &mut Needs<'_>) -> Option<Vec<Level>> {
+    let mut buffer = String::new();
+    let level = |code: u32| {
+        let cell: &str = cells.text(code, &mut buffer);
+        Some((needs.stream.level_name(cell)?, needs.stream.is_crash(cell)))
+    };
+
+    [Some(("", false))].into_iter().chain((1..=cells.distinct()).map(level)).collect()
 }
 
 /// The selected rows of each service. It is empty if the stream has only one.
@@ -92,11 +118,8 @@ fn visit_blocks(
 
 /// The stored columns of some rows, and how they are read.
 struct Stored<'a> {
-    /// Those of the levels and the messages.
-    keys: [ColumnKey; 2],
     record: &'a dyn Fn(ColumnKey) -> Option<Bytes>,
     decode: &'a mut dyn FnMut(&Bytes) -> Option<Values>,
-    level: &'a mut dyn FnMut(&str) -> Option<Level>,
 }
 
 /// The fields that [`Rows`] have.
@@ -131,7 +154,6 @@ pub(crate) struct RowScan {
     plan: ColumnPlan,
     pipeline: Pipeline,
     has_only_searches: bool,
-    selects_all_lines: bool,
     words: Option<Arc<WordFilter>>,
     span: Span,
     cache: Arc<ColumnCache>,
@@ -186,7 +208,6 @@ impl RowScan {
             parsed_labels: pushdown::parsed_labels(stages)?,
             plan: ColumnPlan::of_messages(stages),
             has_only_searches: stages.iter().all(is_search),
-            selects_all_lines: selects_all_lines(stages),
             words: WordFilter::of(stages).map(Arc::new),
             span,
             cache: cache.clone(),
@@ -211,9 +232,6 @@ impl RowScan {
         let _rows = budget::reserve(ROW_BYTES * task.block_entries().max().unwrap_or(0))?;
         let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
         let options = self.options.of(&task.stream.tenant);
-        if let Some(blocks) = self.of_quiet_chunk(task, &labels, &options, worker) {
-            return visit_blocks(&blocks, task, scanner, visit).map(Ok);
-        }
 
         let mut needs = Needs::new(self.plan.stream(&labels, &options), false);
         if let Some(blocks) = self.of_bundles((packs, task, Some(fetched)), &mut needs, scanner, worker) {
@@ -280,43 +298,6 @@ impl RowScan {
         self.of_bundles((packs, task, None), &mut needs, scanner, worker)
     }
 
-    /// Like [`Self::of_bundles`] if all lines of a quiet chunk pass. That needs neither the pack nor a start on the stream.
-    fn of_quiet_chunk(
-        &self,
-        task: &ScanTask,
-        labels: &[(&str, &str)],
-        options: &Options,
-        ColumnWorker { cells, builder, .. }: &mut ColumnWorker,
-    ) -> Option<Vec<Rows>> {
-        let is_plain: bool = self.selects_all_lines && task.is_run() && task.chunk().is_some_and(is_quiet);
-        if !is_plain || StreamServices::new(labels).depends_on_lines() {
-            return None;
-        }
-
-        let start = || Needs::new(self.plan.stream(labels, options), false);
-        let cells = cells.of(self.plan.stream_class(labels, options), start);
-        let builder: &mut BlockBuilder = builder.get_or_insert_default();
-
-        let mut all: Vec<Rows> = Vec::new();
-        for (bundle, rows) in self.bundles.of(&self.cache, task)?.iter().zip(task.block_entries()) {
-            let timestamps: Vec<i64> = decode_timestamps(&bundle.get(*TIMESTAMPS)?, rows).ok()?;
-            let selected = Vec::from_iter((0..rows).filter(|row| self.span.contains(timestamps[*row])));
-            if selected.is_empty() {
-                continue;
-            }
-
-            // A stream with its own formats has another key for its messages, which no bundle has.
-            let stored = Stored {
-                keys: cells.keys,
-                record: &|key| bundle.get(key),
-                decode: &mut |record| builder.codec.decode(record, rows).ok()?,
-                level: &mut |cell| cells.level(cell, start),
-            };
-            all.push(self.decode(selected, timestamps, stored)?);
-        }
-        Some(all)
-    }
-
     /// The blocks that have selected rows, or `None` if the lines must be parsed.
     fn of_bundles(
         &self,
@@ -365,12 +346,10 @@ impl RowScan {
             }
 
             let stored = Stored {
-                keys: keys_of(needs),
                 record: &|key| block.records.get_or_read(key),
-                decode: &mut |record| task.decode(record, block.rows()),
-                level: &mut |cell| level_of(needs, cell),
+                decode: &mut |record| block.decode(record),
             };
-            all.push(self.decode(selected, timestamps, stored)?);
+            all.push(self.decode(selected, timestamps, stored, needs)?);
         }
         Some(all)
     }
@@ -389,25 +368,25 @@ impl RowScan {
 
         let built = builder.common.finish(&columns, rows, &mut builder.codec);
         let stored = Stored {
-            keys: keys_of(needs),
             record: &|key| find(&built, key),
             decode: &mut |record| builder.codec.decode(record, rows).ok()?,
-            level: &mut |cell| level_of(needs, cell),
         };
-        self.decode((0..rows).collect(), batch.timestamps, stored)
+        self.decode((0..rows).collect(), batch.timestamps, stored, needs)
             .expect("the levels, the messages and the layout have just been encoded")
     }
 
-    fn decode(&self, selected: Vec<usize>, timestamps: Vec<i64>, stored: Stored<'_>) -> Option<Rows> {
-        let Stored { keys: [levels, messages], record, decode, level } = stored;
+    fn decode(
+        &self,
+        selected: Vec<usize>,
+        timestamps: Vec<i64>,
+        stored: Stored<'_>,
+        needs: &mut Needs<'_>,
+    ) -> Option<Rows> {
+        let Stored { record, decode } = stored;
         let mut column = |key: ColumnKey| decode(&record(key)?);
-        let (messages, cells): (Values, Values) = (column(messages)?, column(levels)?);
-
-        let by_code = (1..=cells.distinct()).map(|code| level(cells.text(code, &mut String::new())));
-        let by_code: Vec<Level> = [Some(("", false))].into_iter().chain(by_code).collect::<Option<_>>()?;
-        let crashes =
-            selected.iter().copied().filter(|row| by_code[cells.codes()[*row] as usize].1).collect();
-        let levels = cells.codes().iter().map(|code| by_code[*code as usize].0).collect();
+        let level_cells: Values = column(needs.keys[0])?;
+        let levels: Vec<Level> = levels_of(&level_cells, needs)?;
+        let messages: Values = column(needs.keys[1])?;
 
         let mut listed = match self.fields {
             WantedFields::Only([]) => Vec::new(),
@@ -422,6 +401,6 @@ impl RowScan {
             let values = column(key_of(&same[0].column)).filter(|_| same.len() == 1);
             fields.extend(values.map(|values| (same[0].name.clone(), values)));
         }
-        Some(Rows { selected, service: String::new(), timestamps, messages, levels, crashes, fields })
+        Some(Rows { selected, service: String::new(), timestamps, messages, level_cells, levels, fields })
     }
 }
