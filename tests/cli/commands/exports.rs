@@ -92,9 +92,11 @@ fn a_column_has_all_values_of_a_nested_field() {
     let node = Serve::on(dir.path()).start();
     let line = concat!(
         r#"INFO {"items":[{"sku":"a"},{"sku":"b"}],"cart":{"total":1.10},"ids":[1,123456789012345678901],"#,
-        r#""User-Agent":"curl","@v":"two","app":["x","y"]}"#
+        r#""User-Agent":"curl","@v":"two","app":["x","y"],"id":"small","ID":"large"}"#
     );
-    node.push(Form::Json, &[Push::new([("app", "shop")], vec![(START, line.to_owned())])]);
+    let without_arrays = r#"INFO {"a.b":"dot","a_b":"underscore","a-b":"dash"}"#;
+    let lines = vec![(START, line.to_owned()), (START + 1, without_arrays.to_owned())];
+    node.push(Form::Json, &[Push::new([("app", "shop")], lines)]);
 
     for (column, expected) in [
         ("items", r#"[{"sku":"a"},{"sku":"b"}]"#),
@@ -106,6 +108,11 @@ fn a_column_has_all_values_of_a_nested_field() {
         ("@v", "two"),
         ("app", "shop"),
         ("carts", ""),
+        ("id", "small"),
+        ("ID", "large"),
+        ("a.b", "dot"),
+        ("a_b", "underscore"),
+        ("a-b", "dash"),
     ] {
         let flags = ["-qocsv", "--columns", column, r#"{app="shop"}"#];
         let csv = printed(&node, &[&OCTOBER[..], &flags].concat(), "");

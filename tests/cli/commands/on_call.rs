@@ -6,6 +6,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{printed, run};
+use crate::harness::Random;
 use crate::harness::node::{GRAPEVINE, Serve};
 use crate::harness::push::{Form, Push};
 
@@ -30,6 +31,59 @@ fn context_comes_from_the_same_stream_and_long_ranges_are_split() {
     assert_eq!(query(&["-B", "2", "--limit=1", "hit"]), "e,f,hit 3,");
     let rewritten = run(&node, &["query", "--since=9h", "-A1", r#"{pod="p"} | line_format "x""#], "");
     assert_eq!(rewritten.status.code(), Some(5));
+}
+
+#[test]
+fn context_comes_from_the_whole_range_and_from_a_day_around_the_match() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).start();
+    let lines = [(120, "a"), (70, "b"), (50, "hit"), (1, "c")];
+    let lines = lines.map(|(hours, text)| (node.now_ns() - hours * 60 * MINUTE, text.to_owned()));
+    node.push(Form::Json, &[Push::new([("app", "a")], lines.to_vec())]);
+
+    assert_eq!(printed(&node, &["query", "--since=6d", "-oraw", "-C2", "hit"], ""), "a\nb\nhit\nc\n");
+    assert_eq!(printed(&node, &["query", "--since=51h", "-oraw", "-C2", "hit"], ""), "b\nhit\nc\n");
+}
+
+#[test]
+fn context_equals_that_of_grep_and_near_matches_share_requests() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).start();
+    let mut random = Random(7);
+
+    // Steady lines, bursts between pauses, and runs of equal timestamps.
+    for (app, pause_one_in, equal_one_in) in
+        [("steady", u64::MAX, u64::MAX), ("bursts", 30, 5), ("equal", 9, 1)]
+    {
+        let mut time = node.now_ns() - 600 * MINUTE;
+        let lines = Vec::from_iter((0..2000).map(|n| {
+            time += if random.below(pause_one_in) == 0 { MINUTE } else { 0 };
+            time += if random.below(equal_one_in) == 0 { 0 } else { 1 + random.below(1000) as i64 };
+            (time, format!("{n:04} {}", if random.below(12) == 0 && n % 500 < 300 { "hit" } else { "other" }))
+        }));
+        let text = String::from_iter(lines.iter().map(|(_, line)| format!("{line}\n")));
+        std::fs::write(dir.path().join(app), text).unwrap();
+        node.push(Form::Json, &[Push::new([("app", app)], lines)]);
+
+        for flags in [["-B3", "-A3"], ["-B0", "-A7"], ["-B40", "-A1"]] {
+            let requests = || node.metric("loki_request_duration_seconds_count");
+            let (before, query) = (requests(), format!(r#"{{app="{app}"}} |= "hit""#));
+            let found = printed(
+                &node,
+                &["query", "-q", "--since=11h", "--limit=0", "-oraw", flags[0], flags[1], &query],
+                "",
+            );
+            let grep =
+                Command::new("grep").args(flags).arg("hit").arg(dir.path().join(app)).output().unwrap();
+
+            assert_eq!(found, String::from_utf8(grep.stdout).unwrap(), "{app} {flags:?}");
+            let (requests, matches) = (requests() - before, found.matches("hit").count() as f64);
+            assert!(
+                app != "steady" || flags[0] == "-B40" || (1.0..matches / 2.0).contains(&requests),
+                "{requests}"
+            );
+        }
+    }
 }
 
 #[test]

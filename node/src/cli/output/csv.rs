@@ -61,18 +61,16 @@ fn protect(text: &str, separator: Separator) -> Cow<'_, str> {
     let is_ordinary = |byte: u8| {
         (b' '..=b'~').contains(&byte) & (byte != b';') & (byte != b',' || separator == Separator::Comma)
     };
-    if text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '{')
-        && text.bytes().fold(true, |all, byte| all & is_ordinary(byte))
-    {
-        return text.into();
-    }
+    let needs_search: bool = !text.bytes().fold(true, |all, byte| all & is_ordinary(byte));
+    let starts_as_text: bool = text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '{');
 
     let escape = |found: &Captures<'_>| format!("\\x{:02x}", found[0].chars().next().map_or(0, u32::from));
-    let mut text = if CONTROL.is_match(text) { CONTROL.replace_all(text, escape) } else { text.into() };
-    let needs_apostrophe: bool = FORMULA.is_match(&text) || ALTERED_ID.is_match(&text);
+    let mut text =
+        if needs_search && CONTROL.is_match(text) { CONTROL.replace_all(text, escape) } else { text.into() };
+    let needs_apostrophe: bool = !starts_as_text && (FORMULA.is_match(&text) || ALTERED_ID.is_match(&text));
 
     let inner = if separator == Separator::Comma { &INNER_FORMULA } else { &INNER_FORMULA_WITH_COMMA };
-    if inner.is_match(&text) {
+    if needs_search && inner.is_match(&text) {
         text = inner.replace_all(&text, "${1}'${2}").into_owned().into();
     }
     if needs_apostrophe { format!("'{text}").into() } else { text }
@@ -96,10 +94,17 @@ impl<'a> Cell<'a> {
             Cell::Number(number) if number.is_finite() => *row += &number.to_string(),
             Cell::Number(_) => {}
             Cell::Text(text) => {
-                // Each part is quoted, which doubles the quotes between them.
-                for part in destination.row(&protect(text, separator)).split('"') {
-                    row.extend(["\"", part, "\""]);
+                let protected: Cow<'_, str> = protect(text, separator);
+                let text: &str = &destination.row(&protected);
+
+                // A quote ends one part and starts the next, which doubles it.
+                row.push('"');
+                let mut start: usize = 0;
+                for quote in memchr::memchr_iter(b'"', text.as_bytes()) {
+                    *row += &text[start..=quote];
+                    start = quote;
                 }
+                row.extend([&text[start..], "\""]);
             }
         }
     }
@@ -130,14 +135,26 @@ impl CsvArgs {
         cells: impl IntoIterator<Item = Cell<'a>>,
         destination: Destination,
     ) -> String {
+        let mut row = String::new();
+
+        self.add_row(cells, destination, &mut row);
+        row
+    }
+
+    /// Appends a [row](Self::row) to a text.
+    pub(crate) fn add_row<'a>(
+        self,
+        cells: impl IntoIterator<Item = Cell<'a>>,
+        destination: Destination,
+        text: &mut String,
+    ) {
         let separator = self.separator.unwrap_or_default();
-        let mut row = String::with_capacity(512);
 
         for (index, cell) in cells.into_iter().enumerate() {
-            row += if index > 0 { separator.as_str() } else { "" };
-            cell.encode(separator, destination, &mut row);
+            *text += if index > 0 { separator.as_str() } else { "" };
+            cell.encode(separator, destination, text);
         }
-        row + "\r\n"
+        *text += "\r\n";
     }
 
     /// A header and its rows for standard output.

@@ -2,6 +2,7 @@
 
 pub(super) mod csv;
 mod fields;
+mod labels;
 pub(super) mod metric_table;
 pub(super) mod summary;
 pub(super) mod table;
@@ -10,10 +11,7 @@ pub(super) mod terminal;
 mod web_ui_tests;
 
 use std::borrow::{Borrow, Cow};
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::io::{self, Write};
-use std::sync::Arc;
 
 use anyhow::Context;
 use grapevine_logql::host_labels::HOST_LABELS;
@@ -22,6 +20,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::Serialize;
 
+pub(crate) use self::labels::{LabelMap, Labels, common, show};
 use self::summary::Summary;
 use self::terminal::Destination;
 use crate::cli::arguments::OutputFormat;
@@ -84,16 +83,13 @@ pub(crate) fn counted(count: impl std::fmt::Display, noun: &str) -> String {
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
-/// Label sets as JSON carries them.
-pub(crate) type LabelMap = BTreeMap<String, String>;
-
 /// One line, ready to be printed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Line {
     /// ns since 1970.
     pub timestamp: i64,
     /// Its stream's labels, and those that the query made.
-    pub labels: Arc<LabelMap>,
+    pub labels: Labels,
     /// The text.
     pub text: String,
 }
@@ -101,7 +97,7 @@ pub(crate) struct Line {
 impl Line {
     /// The name of its service, unless that is unknown.
     pub(crate) fn service(&self) -> Option<String> {
-        let labels = Vec::from_iter(self.labels.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        let labels = Vec::from_iter(self.labels.iter());
         let name: String = StreamServices::new(&labels).of_line(self.text.as_bytes(), &labels).to_owned();
 
         Some(name).filter(|name| !name.is_empty() && name != "unknown_service")
@@ -112,8 +108,8 @@ impl Line {
 #[derive(Clone)]
 pub(crate) struct StreamLine {
     pub(crate) line: Line,
-    pub(crate) stream: Arc<LabelMap>,
-    pub(crate) summary: Summary,
+    pub(crate) stream: Labels,
+    pub(crate) summary: Option<Box<Summary>>,
 }
 
 impl Borrow<Line> for StreamLine {
@@ -186,7 +182,10 @@ impl Printer {
         if self.format != OutputFormat::Summary {
             return self.marked_line(out, &entry.line, is_match);
         }
-        writeln!(out, "{}{}", mark(is_match), entry.summary.row(&entry.line, &self.zone, self.colour))
+
+        let empty = Summary::default();
+        let summary: &Summary = entry.summary.as_deref().unwrap_or(&empty);
+        writeln!(out, "{}{}", mark(is_match), summary.row(&entry.line, &self.zone, self.colour))
     }
 
     fn marked_line(&self, out: &mut impl Write, line: &Line, is_match: Option<bool>) -> io::Result<()> {
@@ -207,7 +206,9 @@ impl Printer {
                 let time = show_time_in(line.timestamp, &self.zone);
                 let text = self.destination.log_entry(&line.text);
 
-                write!(out, "{}{time} {} {text}", mark(is_match), self.styled_labels(&leading))?;
+                for part in [mark(is_match), &time, " ", &self.styled_labels(&leading), " ", &text] {
+                    out.write_all(part.as_bytes())?;
+                }
                 if let Some(trailing) = trailing {
                     write!(out, " {}", self.styled_labels(&trailing))?;
                 }
@@ -217,18 +218,19 @@ impl Printer {
     }
 
     /// The labels before and after the message. Scripts rely on the format of logcli, which has none after it.
-    fn split_labels(&self, labels: &LabelMap) -> (String, Option<String>) {
+    fn split_labels<'l>(&self, labels: &'l Labels) -> (Cow<'l, str>, Option<String>) {
         let shown = labels.iter().filter(|(name, _)| !self.hidden.contains_key(*name));
-        let all: String = show(shown.clone());
+        let all: Cow<'_, str> =
+            if self.hidden.is_empty() { labels.text().into() } else { show(shown.clone()).into() };
         if self.destination == Destination::Other || all.len() <= LEADING_LABELS_BYTES_MAX {
             return (all, None);
         }
 
-        let host = HOST_LABELS.into_iter().find(|name| labels.contains_key(*name));
+        let host = HOST_LABELS.into_iter().find(|name| labels.get(name).is_some());
         let source = [Some("site"), host, Some("service_name")];
         let (leading, trailing): (Vec<_>, Vec<_>) =
-            shown.partition(|(name, _)| source.contains(&Some(name.as_str())));
-        (show(leading), (!trailing.is_empty()).then(|| show(trailing)))
+            shown.partition(|(name, _)| source.contains(&Some(*name)));
+        (show(leading).into(), (!trailing.is_empty()).then(|| show(trailing)))
     }
 
     fn styled_labels<'t>(&self, labels: &'t str) -> Cow<'t, str> {
@@ -244,7 +246,7 @@ impl Printer {
 /// A line in the format `jsonl`.
 #[derive(Serialize)]
 struct JsonLine<'a> {
-    labels: &'a LabelMap,
+    labels: &'a Labels,
     line: &'a str,
     #[serde(rename = "match", skip_serializing_if = "Option::is_none")]
     is_match: Option<bool>,
@@ -254,28 +256,6 @@ struct JsonLine<'a> {
 /// The start of a row among context lines.
 fn mark(is_match: Option<bool>) -> &'static str {
     is_match.map_or("", |is_match| if is_match { "> " } else { "  " })
-}
-
-/// `{a="b", c="d"}`
-pub(crate) fn show<'a>(labels: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
-    let mut text = String::with_capacity(128);
-    text.push('{');
-
-    for (name, value) in labels {
-        let separator: &str = if text.len() > 1 { ", " } else { "" };
-        // Writing to a String cannot fail.
-        let _ = write!(text, "{separator}{name}={value:?}");
-    }
-    text + "}"
-}
-
-/// The labels that all of the sets share.
-pub(crate) fn common<'a>(mut sets: impl Iterator<Item = &'a LabelMap>) -> LabelMap {
-    let Some(first) = sets.next() else { return LabelMap::new() };
-    sets.fold(first.clone(), |mut common, set| {
-        common.retain(|name, value| set.get(name) == Some(value));
-        common
-    })
 }
 
 /// RFC 3339 in UTC, as many digits as needed.
@@ -298,7 +278,7 @@ pub(crate) fn stdout_zone() -> TimeZone {
 
 #[cfg(test)]
 mod tests {
-    use super::{LabelMap, Line, Printer, common, gone, reader_is_gone};
+    use super::{LabelMap, Line, Printer, gone, reader_is_gone};
     use crate::cli::arguments::OutputFormat;
 
     fn labels(pairs: &[(&str, &str)]) -> LabelMap {
@@ -345,12 +325,5 @@ mod tests {
         let mut printer = Printer::new(OutputFormat::Default, false);
         printer.hide(labels(&[("app", "api")]));
         check(&printer, "2023-11-14T22:13:20.5Z {pod=\"a\\\"1\"} hello \"you\"\n");
-    }
-
-    #[test]
-    fn common_labels_are_those_of_every_set() {
-        let sets = [labels(&[("a", "1"), ("b", "2")]), labels(&[("a", "1"), ("b", "3")])];
-        assert_eq!(common(sets.iter()), labels(&[("a", "1")]));
-        assert_eq!(common([].iter()), LabelMap::new());
     }
 }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::fields::{Field, fields_of};
 use super::terminal::Destination;
-use super::{LabelMap, Line};
+use super::{Labels, Line};
 
 /// Fields that repeat the start of a row. They come last.
 const ROUTINE_NAMES: [&str; 10] =
@@ -73,26 +73,27 @@ impl Summary {
 
     /// The site, host and service of the stream, and those of the line's header if they differ.
     fn source(&self, line: &Line) -> String {
-        let labels: &LabelMap = &line.labels;
+        let labels: &Labels = &line.labels;
         let host = HOST_LABELS.into_iter().find_map(|name| labels.get(name));
         let service = line.service();
         let mut parts: Vec<&str> = Vec::new();
 
-        for part in [labels.get("site"), host, Some(&self.host), service.as_ref(), Some(&self.program)]
+        for part in [labels.get("site"), host, Some(&self.host), service.as_deref(), Some(&self.program)]
             .into_iter()
             .flatten()
         {
-            if !part.is_empty() && !parts.contains(&part.as_str()) {
-                parts.push(part.as_str());
+            if !part.is_empty() && !parts.contains(&part) {
+                parts.push(part);
             }
         }
         parts.join(" ")
     }
 
     /// The level and its color, if it is a warning or worse and the message does not start with it.
-    fn shown_level(&self, labels: &LabelMap, message: &str) -> Option<(String, u8)> {
-        let mut levels =
-            [Some(&self.level), labels.get("detected_level"), labels.get("level")].into_iter().flatten();
+    fn shown_level(&self, labels: &Labels, message: &str) -> Option<(String, u8)> {
+        let mut levels = [Some(self.level.as_str()), labels.get("detected_level"), labels.get("level")]
+            .into_iter()
+            .flatten();
         let (level, style) = levels.find_map(|level| {
             let level = level.to_ascii_lowercase();
             let (_, style) = LEVELS.into_iter().find(|(start, _)| level.starts_with(*start))?;

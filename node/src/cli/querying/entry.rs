@@ -1,12 +1,10 @@
 //! One line in the response to a query or in a message of a live tail.
 
-use std::sync::Arc;
-
 use anyhow::{Context, Result};
 use serde::Deserialize;
 
 use crate::cli::output::summary::Summary;
-use crate::cli::output::{LabelMap, Line, StreamLine};
+use crate::cli::output::{LabelMap, Labels, Line, StreamLine};
 
 /// A timestamp, a line, and what the client has requested in addition.
 #[derive(Debug, Deserialize)]
@@ -17,20 +15,18 @@ pub(super) struct Entry(String, String, #[serde(default)] Additions);
 struct Additions {
     structured_metadata: LabelMap,
     parsed: LabelMap,
-    summary: Summary,
+    summary: Option<Box<Summary>>,
 }
 
 impl Entry {
     /// With `has_fields`, the labels of the line include its metadata and parsed fields.
-    pub(super) fn into_line(self, stream: &Arc<LabelMap>, has_fields: bool) -> Result<StreamLine> {
+    pub(super) fn into_line(self, stream: &Labels, has_fields: bool) -> Result<StreamLine> {
         let Entry(time, text, Additions { structured_metadata, parsed, summary }) = self;
         let timestamp: i64 =
             time.parse().with_context(|| format!("invalid timestamp `{time}` in the response"))?;
 
-        let mut labels = Arc::clone(stream);
-        if has_fields {
-            Arc::make_mut(&mut labels).extend(structured_metadata.into_iter().chain(parsed));
-        }
-        Ok(StreamLine { line: Line { timestamp, labels, text }, stream: Arc::clone(stream), summary })
+        let fields = structured_metadata.iter().chain(&parsed).filter(|_| has_fields);
+        let labels: Labels = stream.with(fields.map(|(name, value)| (name.as_str(), value.as_str())));
+        Ok(StreamLine { line: Line { timestamp, labels, text }, stream: stream.clone(), summary })
     }
 }

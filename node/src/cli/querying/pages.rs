@@ -194,7 +194,7 @@ impl Pages {
 }
 
 fn key(line: &Line) -> String {
-    format!("{}{}", crate::cli::output::show(&*line.labels), line.text)
+    format!("{}{}", line.labels.text(), line.text)
 }
 
 #[cfg(test)]

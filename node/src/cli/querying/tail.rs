@@ -27,7 +27,7 @@ use crate::cli::arguments::{ClientArgs, OutputFormat};
 use crate::cli::client::{self, Client};
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::terminal::{Destination, eprint_row};
-use crate::cli::output::{LabelMap, Printer, out};
+use crate::cli::output::{Labels, Printer, out};
 
 /// The initial and the maximum delay before reconnecting.
 const RETRY_FIRST: Duration = Duration::from_millis(250);
@@ -86,7 +86,7 @@ struct Frame {
 
 #[derive(Debug, Deserialize)]
 struct Stream {
-    stream: LabelMap,
+    stream: Labels,
     values: Vec<Entry>,
 }
 
@@ -200,8 +200,6 @@ impl Tail {
         let frame: Frame = serde_json::from_str(text).context("unexpected tail message from the node")?;
         let mut out = out();
         for Stream { stream, values } in frame.streams {
-            let stream = Arc::new(stream);
-
             for entry in values {
                 let entry = entry.into_line(&stream, true)?;
                 if self.resume.is_new(&entry.line) {

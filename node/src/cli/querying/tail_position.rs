@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::cli::output::{Line, show};
+use crate::cli::output::Line;
 
 /// How long before a lost connection a tail resumes by timestamps, in nanoseconds.
 const OVERLAP: i64 = 60_000_000_000;
@@ -60,7 +60,7 @@ impl Resume {
     /// Records a line, and returns whether it should be printed.
     pub(crate) fn is_new(&mut self, line: &Line) -> bool {
         let key: u128 =
-            xxh3_128(format!("{} {}{}", line.timestamp, show(&*line.labels), line.text).as_bytes());
+            xxh3_128(format!("{} {}{}", line.timestamp, line.labels.text(), line.text).as_bytes());
         if let Some(left) = self.again.get_mut(&key).filter(|left| **left > 0) {
             *left -= 1;
             return false;

@@ -41,7 +41,7 @@ impl Matches {
         (self.first, self.last) = (self.first.min(line.timestamp), self.last.max(line.timestamp));
 
         if self.services.len() <= SERVICES_MAX {
-            self.services.extend(line.labels.get("service_name").cloned());
+            self.services.extend(line.labels.get("service_name").map(str::to_owned));
         }
         if self.newest.len() < SHOWN {
             self.newest.push(line);

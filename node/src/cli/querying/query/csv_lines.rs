@@ -1,5 +1,6 @@
 //! Prints the result of a log query as CSV, with the time and the source of each line.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use anyhow::Result;
@@ -10,7 +11,7 @@ use jiff::tz::TimeZone;
 use super::csv_column;
 use crate::cli::output::csv::{Cell, CsvArgs};
 use crate::cli::output::terminal::{Destination, eprint_row};
-use crate::cli::output::{StreamLine, print, show};
+use crate::cli::output::{StreamLine, print};
 
 pub(super) struct CsvLines<'a> {
     columns: &'a [String],
@@ -38,7 +39,7 @@ impl<'a> CsvLines<'a> {
         }
 
         for entry in lines {
-            text += &self.row(entry, destination)?;
+            self.add_row(entry, destination, &mut text)?;
         }
         print(text)
     }
@@ -49,35 +50,34 @@ impl<'a> CsvLines<'a> {
         }
     }
 
-    fn row(
+    fn add_row(
         &mut self,
         StreamLine { line, stream, .. }: &StreamLine,
         destination: Destination,
-    ) -> Result<String> {
+        text: &mut String,
+    ) -> Result<()> {
         // With a fixed number of digits, times sort as text.
         let time = Timestamp::from_nanosecond(line.timestamp.into())?;
         let time = format!("{:.9}", time.display_with_offset(self.zone.to_offset(time)));
 
         // A field named `host` or `server` is not the source. OpenTelemetry's `host_name` is metadata.
-        let host = HOST_LABELS.iter().find_map(|name| stream.get(*name));
+        let host = HOST_LABELS.iter().find_map(|name| stream.get(name));
         let host = host.or_else(|| line.labels.get("host_name"));
         let level = line.labels.get("detected_level").or_else(|| stream.get("level"));
         let service = line.service();
 
-        let mut fields = Vec::new();
-        for name in self.columns {
-            let value = csv_column::value(&line.labels, &line.text, name);
+        let fields = self.columns.iter().map(|name| {
+            let value: Option<Cow<'_, str>> = csv_column::value(&line.labels, &line.text, name);
             if value.is_some() {
                 self.empty_columns.remove(name);
             }
-            fields.push(value);
-        }
+            value.unwrap_or_default()
+        });
+        let leading = [Some(time.as_str()), level, host, service.as_deref()]
+            .map(|value| value.unwrap_or_default().into());
+        let values = leading.into_iter().chain(fields).chain([&line.text, stream.text()].map(Cow::from));
 
-        let stream = show(&**stream);
-        let values =
-            [Some(&time), level, host, service.as_ref()].into_iter().chain(fields.iter().map(Option::as_ref));
-        let values = values.chain([Some(&line.text), Some(&stream)]);
-
-        Ok(self.csv.row(values.map(|value| Cell::text(value.map_or("", String::as_str))), destination))
+        self.csv.add_row(values.map(Cell::Text), destination, text);
+        Ok(())
     }
 }

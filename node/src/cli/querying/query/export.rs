@@ -1,18 +1,21 @@
 //! Reads the streamed response of an export, and resumes it when it breaks off.
 
-use std::sync::Arc;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry as MapEntry;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Method, Response, StatusCode};
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
 use super::lines::{Batch, Request};
 use crate::cli::client::Client;
 use crate::cli::exit::{self, Exit, ExitError};
 use crate::cli::output::summary::Summary;
-use crate::cli::output::{LabelMap, Line, StreamLine};
+use crate::cli::output::{Labels, Line, StreamLine};
 
 const PATH: &str = "/loki/api/v1/export";
 /// The seconds before each attempt to resume without progress. Together they outlast the restart of a node.
@@ -25,7 +28,8 @@ struct Frame<'a> {
     #[serde(default)]
     warnings: Vec<String>,
     labels_from: usize,
-    labels: Vec<LabelSet>,
+    #[serde(borrow)]
+    labels: Vec<LabelSet<'a>>,
     #[serde(borrow)]
     entries: Vec<Entry<'a>>,
     next: Option<String>,
@@ -33,17 +37,23 @@ struct Frame<'a> {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct LabelSet {
-    stream: LabelMap,
-    #[serde(default)]
-    structured_metadata: LabelMap,
-    #[serde(default)]
-    parsed: LabelMap,
+struct LabelSet<'a> {
+    /// Lines with different fields repeat it.
+    #[serde(borrow)]
+    stream: &'a RawValue,
+    #[serde(borrow, default)]
+    structured_metadata: BTreeMap<Text<'a>, Text<'a>>,
+    #[serde(borrow, default)]
+    parsed: BTreeMap<Text<'a>, Text<'a>>,
 }
+
+/// A string that is copied only if it has escapes.
+#[derive(Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// A timestamp, a line, the index of its labels, and its summary.
 #[derive(Debug, Deserialize)]
-struct Entry<'a>(&'a str, String, usize, #[serde(default)] Summary);
+struct Entry<'a>(&'a str, String, usize, #[serde(default)] Option<Box<Summary>>);
 
 /// A running export.
 #[derive(Debug)]
@@ -53,7 +63,7 @@ pub(super) struct Export {
     received: Vec<u8>,
     searched: usize,
     /// The labels of the stream and of the line, by their index.
-    labels: Vec<(Arc<LabelMap>, Arc<LabelMap>)>,
+    labels: Vec<(Labels, Labels)>,
     /// It is `None` after the last frame.
     cursor: Option<String>,
     wanted: usize,
@@ -124,10 +134,8 @@ impl Export {
 
         while !self.is_finished() {
             if let Some(end) = self.receive_frame().await {
-                let rest: Vec<u8> = self.received.split_off(end);
-                let frame: Vec<u8> = std::mem::replace(&mut self.received, rest);
-                let batch = self.decode(&frame, request.has_fields);
-                return batch
+                return self
+                    .decode(end, request.has_fields)
                     .map(Some)
                     .with_context(|| format!("unexpected response from `{}{PATH}`", client.base()));
             }
@@ -177,31 +185,36 @@ impl Export {
         }
     }
 
-    fn decode(&mut self, json: &[u8], has_fields: bool) -> Result<Batch> {
-        let Frame { warnings, labels_from, labels, mut entries, next } = serde_json::from_slice(json)?;
+    /// Removes the frame of this length from what has arrived.
+    fn decode(&mut self, length: usize, has_fields: bool) -> Result<Batch> {
+        // Otherwise each string is validated on its own.
+        let json: &str = str::from_utf8(&self.received[..length])?;
+        let Frame { warnings, labels_from, labels, mut entries, next } = serde_json::from_str(json)?;
         self.cursor = next;
         self.has_surplus |= entries.len() > self.wanted;
         entries.truncate(self.wanted);
         self.wanted -= entries.len();
 
         self.labels.truncate(labels_from);
+        let mut streams: BTreeMap<&str, Labels> = BTreeMap::new();
         for LabelSet { stream, structured_metadata, parsed } in labels {
-            let stream = Arc::new(stream);
-            let mut all: Arc<LabelMap> = stream.clone();
-            if has_fields && !(structured_metadata.is_empty() && parsed.is_empty()) {
-                Arc::make_mut(&mut all).extend(structured_metadata.into_iter().chain(parsed));
-            }
-            self.labels.push((stream, all));
+            let stream: &Labels = match streams.entry(stream.get()) {
+                MapEntry::Occupied(known) => known.into_mut(),
+                MapEntry::Vacant(place) => place.insert(serde_json::from_str(stream.get())?),
+            };
+            let fields = structured_metadata.iter().chain(&parsed).filter(|_| has_fields);
+
+            self.labels
+                .push((stream.clone(), stream.with(fields.map(|(name, value)| (&*name.0, &*value.0)))));
         }
 
         let line = |Entry(time, text, index, summary): Entry<'_>| {
             let (stream, labels) = self.labels.get(index).cloned().context("a line has no labels")?;
             Ok(StreamLine { line: Line { timestamp: time.parse()?, labels, text }, stream, summary })
         };
-        Ok(Batch {
-            lines: entries.into_iter().map(line).collect::<Result<_>>()?,
-            warnings,
-            explain: Vec::new(),
-        })
+        let lines: Vec<StreamLine> = entries.into_iter().map(line).collect::<Result<_>>()?;
+
+        self.received.drain(..length);
+        Ok(Batch { lines, warnings, explain: Vec::new() })
     }
 }

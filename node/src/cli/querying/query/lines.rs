@@ -1,7 +1,5 @@
 //! Reads the lines of a log query in order: many as one export, and few in pages of Loki's API.
 
-use std::sync::Arc;
-
 use anyhow::{Context, Result};
 use serde::Deserialize;
 
@@ -9,7 +7,7 @@ use super::answer::{Answer, query_range};
 use super::export::Export;
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
-use crate::cli::output::{LabelMap, StreamLine};
+use crate::cli::output::{Labels, StreamLine};
 use crate::cli::querying::entry::Entry;
 use crate::cli::querying::long_range::length_limit;
 use crate::cli::querying::pages::Pages;
@@ -18,7 +16,7 @@ use crate::cli::querying::pages::Pages;
 const PAGE_LINES: usize = 1000;
 
 /// A log query.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Request<'a> {
     pub(super) query: &'a str,
     /// ns. The end is excluded.
@@ -65,7 +63,7 @@ pub(super) struct Batch {
 
 #[derive(Debug, Deserialize)]
 struct StreamResult {
-    stream: LabelMap,
+    stream: Labels,
     values: Vec<Entry>,
 }
 
@@ -158,8 +156,6 @@ async fn next_page(client: &Client, request: &Request<'_>, pages: &mut Pages) ->
 fn in_order(streams: Vec<StreamResult>, request: &Request<'_>) -> Result<Vec<StreamLine>> {
     let mut lines: Vec<StreamLine> = Vec::new();
     for StreamResult { stream, values } in streams {
-        let stream = Arc::new(stream);
-
         for entry in values {
             lines.push(entry.into_line(&stream, request.has_fields)?);
         }

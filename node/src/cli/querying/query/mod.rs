@@ -9,6 +9,7 @@ mod export;
 mod grouping;
 mod lines;
 mod metric_parts;
+mod neighbors;
 mod notes;
 
 use std::collections::BTreeSet;
@@ -162,7 +163,7 @@ pub(crate) async fn run(mut args: QueryArgs) -> Result<Exit> {
 
     let mut lines = args.waiting(Box::pin(Lines::open(&client, args.request((start, end))))).await?;
     let (exit, matches) = if args.has_context() {
-        args.waiting(Box::pin(context::run(&client, &args, &mut lines))).await?
+        args.waiting(Box::pin(context::run(&client, &args, start..end, &mut lines))).await?
     } else {
         Box::pin(print_lines(&args, &mut lines)).await?
     };
@@ -472,7 +473,7 @@ pub(crate) fn warn(warnings: &[String], exit: Exit) -> Exit {
 
 /// Prints the common labels once and hides them on each line. They are unknown while more pages may follow.
 fn hide_common(printer: &mut Printer, lines: &[StreamLine], silent: bool) {
-    let shared = common(lines.iter().map(|entry| &*entry.line.labels));
+    let shared = common(lines.iter().map(|entry| &entry.line.labels));
     if silent || shared.is_empty() || lines.len() < 2 {
         return;
     }
