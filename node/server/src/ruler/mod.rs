@@ -80,6 +80,7 @@ use grapevine_storage::stream::StreamId;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use self::notifications::clock_jumps::Jumps;
 use self::notifications::history::History;
@@ -172,11 +173,12 @@ pub struct Ruler {
     certificates: Mutex<Vec<Expiring>>,
     unstored: ended::Unstored,
     reloads: Notify,
+    finished: CancellationToken,
 }
 
 grapevine_base::thread_safe! {
     Ruler: parts receivers outbox evaluating sending history from_files removed_from_files queue_lock alertmanagers deadman
-    jumps remote complained absences late minority_since network notified_groups certificates unstored reloads
+    jumps remote complained absences late minority_since network notified_groups certificates unstored reloads finished
 }
 
 impl Ruler {
@@ -217,6 +219,7 @@ impl Ruler {
             certificates: Mutex::default(),
             unstored: ended::Unstored::default(),
             reloads: Notify::new(),
+            finished: CancellationToken::new(),
         }))
     }
 
@@ -231,7 +234,7 @@ impl Ruler {
             return self.announce_late_lines().await;
         }
         tokio::join!(
-            self.clone().begin_rounds(),
+            self.finished.run_until_cancelled(self.clone().begin_rounds()),
             self.clone().run_notifier(),
             self.keep_saving(),
             self.watch_directory(),
@@ -241,8 +244,11 @@ impl Ruler {
         );
     }
 
-    /// Saves and replicates what would otherwise be lost when the node stops.
+    /// Ends the evaluations, and saves and replicates what would otherwise be lost when the node stops.
     pub(crate) async fn finish(&self) {
+        // The node is about to close its connections, after which a rule would find all other nodes unreachable.
+        self.finished.cancel();
+
         self.publish_late_lines().await;
         if let Err(error) = self.parts.alerts.save().await {
             tracing::warn!(error = format!("{error:#}"), "failed to save the state of alerts");

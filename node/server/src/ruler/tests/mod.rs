@@ -233,6 +233,24 @@ async fn the_history_of_alerts_belongs_to_one_tenant_and_outlasts_the_rule() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_about_to_leave_evaluates_no_more_rules() {
+    let site = Site::new().await;
+    site.rules(FAILED).await;
+    let _running = JoinSet::from_iter([site.bed.node.ruler.clone().run()]);
+    let evaluated_by = async |minute: i64| {
+        site.bed.set_clock(NOW + minute * MINUTE);
+        tokio::time::sleep(3 * super::TICK).await;
+        site.rule("Failed").await["lastEvaluation"].take()
+    };
+
+    let [first, last] = [evaluated_by(1).await, evaluated_by(2).await];
+    assert_ne!(first, last);
+
+    site.bed.node.ruler.finish().await;
+    assert_eq!(evaluated_by(3).await, last);
+}
+
 #[tokio::test]
 async fn an_alert_fires_with_its_lines_is_notified_once_and_is_resolved() {
     let site = Site::new().await;
