@@ -123,4 +123,5 @@ fn no_file_has_a_deleted_secret_although_a_receiver_and_a_node_were_down() {
         );
     }
     assert_eq!([notified("pool is exhausted"), notified("ADA has")], before);
+    Node::kill_together(nodes);
 }

@@ -227,6 +227,14 @@ impl Node {
         self.end()
     }
 
+    /// Kills nodes before any of them can miss the others. Dropping them waits for each, which is slow on a busy disk.
+    pub fn kill_together(nodes: Vec<Node>) {
+        for node in &nodes {
+            node.signal(rustix::process::Signal::KILL);
+        }
+        drop(nodes);
+    }
+
     /// Sends SIGTERM without waiting.
     pub fn terminate(&self) {
         self.signal(rustix::process::Signal::TERM);
