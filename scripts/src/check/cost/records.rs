@@ -81,7 +81,7 @@ impl Records {
             let percent =
                 self.get(build, workload).map(|recorded| (count as f64 / recorded as f64 - 1.0) * 100.0);
             let change = percent.map_or_else(|| "new".to_owned(), |percent| format!("{percent:+.1} %"));
-            format!("{workload:14}{count:>14} instructions  {change}\n")
+            format!("{workload:20}{count:>14} instructions  {change}\n")
         };
 
         measured.iter().map(row).collect()
