@@ -32,7 +32,7 @@ injected_bugs! {
     ack_before_wal_sync: "answers-unsynced" violates Completeness
         in "all-power-lost --minutes 0.5";
     index_before_spool_sync: "indexes-unsynced-batch" violates JustifiedWarnings
-        in "lone-node --minutes 0.7 --faults power,store --events 12";
+        in "lone-node --minutes 0.7 --faults power,store --events 16";
     skipped_anti_entropy_repair: "forgets-repairs" violates Completeness
         in "three-nodes";
     day_omitted_from_pack_sync: "forgets-a-day" violates Completeness
