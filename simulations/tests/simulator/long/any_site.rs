@@ -28,7 +28,11 @@ fn errors_are_counted_exactly_from_summaries_unless_a_replica_is_missing() {
 
 #[test]
 fn a_table_adds_only_the_chunks_that_a_query_has_selected() {
-    let site = file(include_str!("../fixed_faults/wrong-summaries.toml"));
+    let site = file(
+        "steps = [{ action = 'burst', wait = '1m20s' }]
+         layout = { nodes = 1, old_days = 2, varied_queries = true }
+         config = { 'disk.background_columns' = 'true' }",
+    );
 
     assert_detects(&search(site.path(), ""), 1..4, "counts-unselected-members", "NoDuplicates");
 }
