@@ -70,7 +70,6 @@ fn no_file_has_a_deleted_secret_although_a_receiver_and_a_node_were_down() {
     };
     let mut nodes = Vec::from([site.serve(1), site.joining(2), site.joining(3)].map(start));
     agreed(&nodes);
-    nodes[0].send(Request::post("/loki/api/v1/rules/n", RULES)).unwrap().expect(202);
 
     // The secret is in the message of an error, in an extracted label, and in the label of a stream.
     let now: i64 = nodes[0].now_ns();
@@ -88,6 +87,9 @@ fn no_file_has_a_deleted_secret_although_a_receiver_and_a_node_were_down() {
         push("login", "app", now + 3, "user=ada"),
     ];
     nodes[0].push(Form::Json, &pushes);
+
+    // A rule that is evaluated before its stream exists causes a warning.
+    nodes[0].send(Request::post("/loki/api/v1/rules/n", RULES)).unwrap().expect(202);
 
     let notified = |text: &str| hook.posts("/").iter().filter(|body| body.contains(text)).count();
     let texts = ["rejected the password", "pool is exhausted", "QUIETHARBOUR has", "ADA has"];
