@@ -2,11 +2,13 @@
 
 use std::process::Command;
 
+use serde_json::json;
 use tempfile::TempDir;
 
 use crate::harness::answers::Lines;
-use crate::harness::client::{Client, Query, forward};
+use crate::harness::client::{Client, Query, forward, target};
 use crate::harness::files::packs;
+use crate::harness::http::Request;
 use crate::harness::node::Serve;
 use crate::harness::push::{Form, Push};
 use crate::harness::workload::{END, START, Workload};
@@ -171,4 +173,27 @@ fn a_line_of_yesterday_and_one_of_tomorrow_lie_in_packs_of_their_own_days() {
     node.flush();
     assert_eq!(node.lines(&query).all(), lines);
     assert_eq!(packs(&dir.path().join("packs")).len(), 5);
+}
+
+#[test]
+fn a_label_that_is_metadata_in_one_line_and_parsed_in_the_next_has_the_category_of_each() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).start();
+    let [start, next, end] = [0, 1, 2].map(|seconds| (START + seconds * SECOND).to_string());
+    let values = json!([[start, "login", {"user": "ada"}], [next, "user=ada"]]);
+    let body = json!({"streams": [{"stream": {"app": "a"}, "values": values}]}).to_string();
+    let push = Request::post("/loki/api/v1/push", body).header("Content-Type", "application/json");
+    node.send(push).unwrap().expect(204);
+
+    let query = r#"{app="a"} | logfmt | keep app, user"#;
+    let parameters = [("query", query), ("start", &start), ("end", &end), ("direction", "forward")];
+    let request = Request::get(target("/loki/api/v1/query_range", &parameters))
+        .header("X-Loki-Response-Encoding-Flags", "categorize-labels");
+    let response = node.send(request).unwrap().expect(200).json();
+
+    let expected = json!([
+        [start, "login", {"structuredMetadata": {"user": "ada"}}],
+        [next, "user=ada", {"parsed": {"user": "ada"}}],
+    ]);
+    assert_eq!(response["data"]["result"][0]["values"], expected);
 }

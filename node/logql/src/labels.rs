@@ -429,10 +429,24 @@ impl LabelSet {
     /// A hash of the visible labels, independent of their categories and stream. It is the sum of the labels' hashes,
     /// so it needs no sorting and is cheap for a line that changes nothing. Call it after [`seal`](Self::seal).
     pub fn hash(&self) -> u128 {
-        let hidden = self.base.iter().filter(|entry| !entry.live);
-        let hash = hidden.fold(self.base_hash, |sum, entry| sum.wrapping_sub(self.entry_hash(entry)));
         let added = self.overlay.iter().filter(|entry| entry.live);
-        added.fold(hash, |sum, entry| sum.wrapping_add(self.entry_hash(entry)))
+        added.fold(self.visible_base_hash(), |sum, entry| sum.wrapping_add(self.entry_hash(entry)))
+    }
+
+    /// Like [`hash`](Self::hash), but it depends on the categories, and leaves out the parsed labels whose names fail a test.
+    pub fn hash_with_categories(&self, mut keeps_parsed: impl FnMut(&str) -> bool) -> u128 {
+        let added = self.overlay.iter().filter(|entry| {
+            entry.live && (entry.category != Category::Parsed || keeps_parsed(self.name(entry)))
+        });
+
+        added.fold(self.visible_base_hash(), |sum, entry| {
+            sum.wrapping_add(self.entry_hash(entry).rotate_left(u32::BITS * entry.category as u32))
+        })
+    }
+
+    fn visible_base_hash(&self) -> u128 {
+        let hidden = self.base.iter().filter(|entry| !entry.live);
+        hidden.fold(self.base_hash, |sum, entry| sum.wrapping_sub(self.entry_hash(entry)))
     }
 
     fn base_has(&self, name: &str) -> bool {

@@ -80,6 +80,21 @@ fn equal_labels_hash_alike_wherever_they_come_from() {
 }
 
 #[test]
+fn the_hash_with_categories_depends_on_them_and_only_on_the_kept_labels() {
+    let hash = |stream: &[(&str, &str)], parsed: &[(&str, &str)]| {
+        let mut set = LabelSet::new(stream);
+        parsed.iter().for_each(|(name, value)| set.set_parsed(name, value));
+        set.seal();
+        set.hash_with_categories(|name| name == "a")
+    };
+
+    assert_ne!(hash(&[("a", "1")], &[]), hash(&[], &[("a", "1")]));
+    assert_ne!(hash(&[], &[("a", "1")]), hash(&[], &[("a", "2")]));
+    assert_ne!(hash(&[("b", "1")], &[]), hash(&[("b", "2")], &[]));
+    assert_eq!(hash(&[], &[("a", "1"), ("b", "1")]), hash(&[], &[("b", "2"), ("a", "1")]));
+}
+
+#[test]
 fn errors_become_labels_when_the_line_is_done() {
     let mut set = LabelSet::new(&[]);
     set.set_error(LineError::Logfmt, format_args!("at {}", 3));

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use foldhash::fast::RandomState;
 use grapevine_logql::labels::{Category, Label, LabelSet, comparable_name};
 use grapevine_logql::series::SeriesLabels;
-use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::response::result::LineLabels;
 
@@ -58,22 +57,7 @@ impl SharedLabels {
 
     /// The labels of a line, and their memory unless an earlier line has them too.
     pub(crate) fn of(&mut self, labels: &LabelSet) -> (Arc<LineLabels>, usize) {
-        if self.fields.wanted.is_none() {
-            return self.share(labels.hash(), || labels.iter().collect());
-        }
-
-        let mut kept: Vec<Label<'_>> = Vec::with_capacity(16);
-        kept.extend(
-            labels.iter().filter(|label| label.category != Category::Parsed || self.fields.keeps(label.name)),
-        );
-        let hash: u128 = kept.iter().fold(0, |sum, label| {
-            let seed = xxh3_128_with_seed(label.name.as_bytes(), label.category as u64) as u64;
-            sum.wrapping_add(xxh3_128_with_seed(label.value.as_bytes(), seed))
-        });
-        self.share(hash, || kept)
-    }
-
-    fn share<'a>(&mut self, hash: u128, labels: impl FnOnce() -> Vec<Label<'a>>) -> (Arc<LineLabels>, usize) {
+        let hash: u128 = labels.hash_with_categories(|name| self.fields.keeps(name));
         if let Some(found) = self.by_hash.get(&hash) {
             return (found.clone(), 0);
         }
@@ -81,12 +65,15 @@ impl SharedLabels {
             self.by_hash.clear();
         }
 
-        let (labels, last) = (labels(), self.last.as_deref());
+        let mut kept: Vec<Label<'_>> = Vec::with_capacity(16);
+        kept.extend(
+            labels.iter().filter(|label| label.category != Category::Parsed || self.fields.keeps(label.name)),
+        );
+
+        let last: Option<&LineLabels> = self.last.as_deref();
         let list = |category: Category, last: Option<&SeriesLabels>| {
-            let own = labels
-                .iter()
-                .filter(|label| label.category == category)
-                .map(|label| (label.name, label.value));
+            let own =
+                kept.iter().filter(|label| label.category == category).map(|label| (label.name, label.value));
 
             last.filter(|last| last.iter().eq(own.clone())).cloned().unwrap_or_else(|| own.collect())
         };
