@@ -5,6 +5,7 @@ pub mod advice;
 pub mod encoding;
 pub mod host;
 pub mod identity;
+mod on_demand;
 pub mod pem;
 pub mod secret;
 #[cfg(test)]

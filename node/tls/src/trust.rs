@@ -10,6 +10,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore};
 
+use super::on_demand::OnDemand;
 use super::pem;
 use super::unverified::AnyCertificate;
 use super::verifier::Verifier;
@@ -60,7 +61,17 @@ pub fn read(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
 
 /// A TLS configuration that trusts the CAs of the operating system.
 pub fn system() -> ClientConfig {
-    with_verifier(Verifier::new(system_roots(), Vec::new(), None))
+    with_verifier(system_verifier())
+}
+
+/// Like [`system`], but reads the CAs only at the first handshake, which spares a short command several milliseconds. A
+/// service should read them at its start, because an error under load would leave it without CAs.
+pub fn system_on_demand() -> ClientConfig {
+    with_verifier(OnDemand::new(system_verifier))
+}
+
+fn system_verifier() -> Verifier {
+    Verifier::new(system_roots(), Vec::new(), None)
 }
 
 /// A TLS configuration that trusts the CAs of the operating system, and `certificates` both as CAs and as server

@@ -54,6 +54,21 @@ fn lines_pushed_from_a_pipe_are_queried_in_their_order() {
 }
 
 #[test]
+fn a_command_reads_no_ca_certificates_for_a_node_without_tls() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(&dir.path().join("data")).start();
+    // Opening a pipe without a writer never returns.
+    let pipe = dir.path().join("ca.pem");
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+
+    let mut command = Command::new("timeout");
+    command.args(["2m", GRAPEVINE, "labels", "--addr", &node.url()]).env("SSL_CERT_FILE", pipe);
+    let output = command.output().unwrap();
+
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
 fn a_search_needs_no_logql_and_says_when_the_limit_cut_it() {
     let dir = TempDir::new().unwrap();
     let node = Serve::on(dir.path()).start();

@@ -65,7 +65,7 @@ impl Client {
                 format!("invalid address `{base}`; include the scheme, as in http://127.0.0.1:3100");
             return Err(ExitError { exit: Exit::Usage, message }.into());
         }
-        let tls = args.ca_cert.as_deref().map_or_else(|| Ok(trust::system()), trust::config)?;
+        let tls = args.ca_cert.as_deref().map_or_else(|| Ok(trust::system_on_demand()), trust::config)?;
         let builder = builder.tls_backend_preconfigured(tls);
         let http = builder.build().context("set up the HTTP client")?;
         let (login, authorities) = (login(args)?, args.ca_cert.clone());
