@@ -19,7 +19,7 @@ use crate::range::{Accumulator, SeriesId, Windows};
 
 const MINUTE: i64 = 60_000_000_000;
 /// A block with more lines is never counted by the minute.
-const LOW_VOLUME_LINES_MAX: usize = 256;
+const BY_MINUTE_LINES_MAX: usize = 256;
 /// A block with more has no summary. A class is a combination of the levels that LogQL and a search see in a line.
 const CLASSES_MAX: usize = 64;
 const LEVEL_BYTES_MAX: usize = 32;
@@ -51,7 +51,7 @@ struct Classes<'a> {
 
 /// The lengths that the periods of a block can have, in minutes and the shortest first. Each divides the next.
 fn period_lengths(lines: usize) -> &'static [u8] {
-    if lines <= LOW_VOLUME_LINES_MAX { &[1, 30, 60] } else { &[30, 60] }
+    if lines <= BY_MINUTE_LINES_MAX { &[1, 30, 60] } else { &[30, 60] }
 }
 
 /// Counts from the first period of a block. The first nanosecond of each has an even number, and its rest the next one.
