@@ -45,12 +45,16 @@ pub type BlockColumns = Vec<(ColumnKey, Bytes)>;
 
 /// Makes the key of a file with stripes from a hash of what determines its content.
 pub fn striped_key(hash: u128) -> ColumnKey {
-    ColumnKey(KEY_PREFIX << KEY_PREFIX_SHIFT | hash >> (u128::BITS - KEY_PREFIX_SHIFT))
+    prefixed_key(KEY_PREFIX, hash)
 }
 
 /// The same for a *table*: a file whose records describe several chunks each, and have numbers of their own.
 pub fn table_key(hash: u128) -> ColumnKey {
-    ColumnKey(TABLE_KEY_PREFIX << KEY_PREFIX_SHIFT | hash >> (u128::BITS - KEY_PREFIX_SHIFT))
+    prefixed_key(TABLE_KEY_PREFIX, hash)
+}
+
+fn prefixed_key(prefix: u128, hash: u128) -> ColumnKey {
+    ColumnKey(prefix << KEY_PREFIX_SHIFT | hash >> (u128::BITS - KEY_PREFIX_SHIFT))
 }
 
 pub(crate) fn is_striped(key: ColumnKey) -> bool {
