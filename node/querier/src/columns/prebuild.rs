@@ -88,7 +88,7 @@ impl ColumnPrebuilder {
 
             let record = Arc::new(record);
             let mut tasks = day.read(|snapshot| tasks_of(snapshot, pack, &record))?;
-            tasks.sort_by_key(|task| Reverse(task.chunk().map(|chunk| chunk.chunk.number)));
+            sort_for_steps(&mut tasks);
             let error_tasks: Vec<ScanTask> = tasks.clone();
 
             let low_volume: Vec<ScanTask> =
@@ -166,7 +166,7 @@ impl ColumnPrebuilder {
             let workers = vec![(Scanner::new(), ColumnWorker::new(0))];
 
             pack.error_tasks = read_tables(&self.exec, &self.packs, &pack.errors, batch, workers).await?.0;
-            pack.error_tasks.sort_by_key(|task| Reverse(task.chunk().map(|chunk| chunk.chunk.number)));
+            sort_for_steps(&mut pack.error_tasks);
         }
 
         match next_tasks(&mut pack.error_tasks) {
@@ -186,6 +186,11 @@ impl ColumnPrebuilder {
 
         Ok(done.iter().map(|(scanner, _)| scanner.stats.compressed_bytes).sum())
     }
+}
+
+/// Makes [`next_tasks`] return the chunks of a pack in their stored order.
+fn sort_for_steps(tasks: &mut [ScanTask]) {
+    tasks.sort_by_key(|task| Reverse(task.chunk().map(|chunk| chunk.chunk.number)));
 }
 
 /// Removes the tasks of the next step.

@@ -1,7 +1,5 @@
 //! Evaluates the plan of a log or metric query on the tables of packs.
 
-use std::sync::Arc;
-
 use grapevine_logql::columns::{ColumnPlan, LazyBlock};
 use grapevine_storage::stream::StreamId;
 
@@ -112,21 +110,20 @@ fn note_candidates(
     (part, mut rows): (&Part<u128>, Vec<usize>),
     members: &mut Members<'_>,
 ) -> Option<Vec<u8>> {
-    let mut excluded: Vec<u8> = part.members.clone();
     if rows.is_empty() {
-        return Some(excluded);
+        return Some(part.members.clone());
     }
 
-    let (member_of_rows, timestamps) = block.member_of_rows().zip(inputs.timestamps())?;
-    rows.sort_by_key(|row| member_of_rows[*row]);
-    excluded.retain(|member| rows.binary_search_by_key(member, |row| member_of_rows[*row]).is_err());
-
+    let timestamps: &[i64] = inputs.timestamps()?;
     // Otherwise a task may exclude more with columns of its own.
-    if inputs.records.is_complete(needs) {
-        for own in rows.chunk_by(|one, next| member_of_rows[*one] == member_of_rows[*next]) {
-            let candidates: Arc<[i64]> = own.iter().map(|row| timestamps[*row]).collect();
-            members.set_candidates(member_of_rows[own[0]], candidates);
+    let is_complete: bool = inputs.records.is_complete(needs);
+    let mut included: Vec<u8> = Vec::new();
+
+    for (member, own) in block.rows_by_member(&mut rows)? {
+        included.push(member);
+        if is_complete {
+            members.set_candidates(member, own.iter().map(|row| timestamps[*row]).collect());
         }
     }
-    Some(excluded)
+    Some(part.members.iter().copied().filter(|member| included.binary_search(member).is_err()).collect())
 }

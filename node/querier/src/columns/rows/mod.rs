@@ -12,7 +12,7 @@ use bytes::Bytes;
 use grapevine_base::pushdown::{self, ParsedLabel};
 use grapevine_base::runtime::budget;
 use grapevine_logql::ast::Stage;
-use grapevine_logql::columns::{ColumnPlan, LazyBlock, listed_fields};
+use grapevine_logql::columns::{ColumnPlan, LazyBlock, ListedField, listed_fields};
 use grapevine_logql::labels::Category;
 use grapevine_logql::pipeline::{Pipeline, Wanted};
 use grapevine_logql::service::StreamServices;
@@ -131,11 +131,14 @@ pub(crate) enum WantedFields {
 }
 
 impl WantedFields {
-    fn contains(self, name: &str) -> bool {
-        match self {
-            WantedFields::Only(names) => names.contains(&name),
-            WantedFields::All(is_wanted) => is_wanted(name),
-        }
+    /// The wanted ones among the fields of a block, sorted by name.
+    fn among(self, mut listed: Vec<ListedField>) -> Vec<ListedField> {
+        listed.retain(|field| match self {
+            WantedFields::Only(names) => names.contains(&field.name.as_str()),
+            WantedFields::All(is_wanted) => is_wanted(&field.name),
+        });
+        listed.sort_by(|one, other| one.name.cmp(&other.name));
+        listed
     }
 }
 
@@ -388,14 +391,12 @@ impl RowScan {
         let levels: Vec<Level> = levels_of(&level_cells, needs)?;
         let messages: Values = column(needs.keys[1])?;
 
-        let mut listed = match self.fields {
+        let listed: Vec<ListedField> = match self.fields {
             WantedFields::Only([]) => Vec::new(),
-            _ => listed_fields(&record(*LAYOUT)?)?,
+            _ => self.fields.among(listed_fields(&record(*LAYOUT)?)?),
         };
-        listed.retain(|field| self.fields.contains(&field.name));
 
         let mut fields = Vec::new();
-        listed.sort_by(|one, other| one.name.cmp(&other.name));
         // If both a field and metadata have a name, neither column has all its values.
         for same in listed.chunk_by(|one, other| one.name == other.name) {
             let values = column(key_of(&same[0].column)).filter(|_| same.len() == 1);

@@ -71,18 +71,15 @@ impl RowScan {
                     if !selected.is_empty() {
                         let rows =
                             decoded.get_or_insert_with(|| self.of_merged_block(inputs, needs)).as_mut();
-                        let Some((rows, member_of_rows)) = rows.zip(block.member_of_rows()) else {
+                        let Some((rows, by_member)) = rows.zip(block.rows_by_member(&mut selected)) else {
                             return Ok(());
                         };
                         let Some(levels) = levels_of(&rows.level_cells, needs) else { return Ok(()) };
                         rows.levels = levels;
 
-                        selected.sort_by_key(|row| member_of_rows[*row]);
-                        for own in
-                            selected.chunk_by(|one, next| member_of_rows[*one] == member_of_rows[*next])
-                        {
+                        for (member, own) in by_member {
                             own.clone_into(&mut rows.selected);
-                            visit(members.task(member_of_rows[own[0]]), rows)?;
+                            visit(members.task(member), rows)?;
                         }
                     }
 
@@ -119,10 +116,9 @@ impl RowScan {
             return Some(true);
         }
 
-        let mut listed = listed_fields(&inputs.records.get_or_read(*LAYOUT)?)?;
-        let count: usize = listed.len();
-        listed.retain(|field| self.fields.contains(&field.name));
-        listed.sort_by(|one, other| one.name.cmp(&other.name));
+        let all = listed_fields(&inputs.records.get_or_read(*LAYOUT)?)?;
+        let count: usize = all.len();
+        let listed = self.fields.among(all);
 
         let has_columns: bool = match self.fields {
             WantedFields::All(_) => count <= FIELDS_MAX,

@@ -162,6 +162,17 @@ impl MergedBlock {
         self.member_of_rows.get_or_init(read).as_deref()
     }
 
+    /// Divides rows by their members, in ascending order of those. The rows of one member keep their order.
+    pub(in crate::columns) fn rows_by_member<'r>(
+        &'r self,
+        rows: &'r mut [usize],
+    ) -> Option<impl Iterator<Item = (u8, &'r [usize])>> {
+        let members: &[u8] = self.member_of_rows()?;
+        rows.sort_by_key(|row| members[*row]);
+
+        Some(rows.chunk_by(|one, next| members[*one] == members[*next]).map(|own| (members[own[0]], own)))
+    }
+
     /// Divides the members by their classes, and leaves out those without one.
     ///
     /// # Errors
