@@ -300,8 +300,13 @@ impl Load {
             for stream in 0..self.streams.len() {
                 let (acknowledged, sent) = (self.acknowledged(stream), self.sent(stream));
                 assert!(acknowledged > 0, "stream {stream}: nothing was acknowledged");
+                let mut last: Option<Vec<String>> = None;
                 let lines = until(&format!("a complete answer of node {n}"), || {
-                    self.try_lines(client, stream, 0, END).filter(|lines| lines.warnings.is_empty())
+                    let lines = self.try_lines(client, stream, 0, END)?;
+                    if !lines.warnings.is_empty() && last.as_ref() != Some(&lines.warnings) {
+                        eprintln!("node {n} warns: {:?}", last.insert(lines.warnings.clone()));
+                    }
+                    lines.warnings.is_empty().then_some(lines)
                 });
                 let lines = lines.all();
                 self.workload.check(stream, &lines, 0, acknowledged, sent);
