@@ -4,7 +4,7 @@
 //! A new node must reach an existing node before it picks ring tokens, or it would found a second ring. A
 //! node that already has tokens starts without waiting. With `cluster.peers`, the module `discovery` decides instead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -137,7 +137,11 @@ impl Cluster {
             self.heard.store(true, Ordering::Release);
         }
         self.unheard.on_view(&view);
-        let others = there.iter().map(|peer| peer.id.clone()).chain(self.unheard.names()).collect();
+        let others: BTreeMap<NodeId, bool> = there
+            .iter()
+            .map(|peer| (peer.id.clone(), !peer.profile.tokens.is_empty()))
+            .chain(self.unheard.names().into_iter().map(|name| (name, true)))
+            .collect();
         let [left, there] = [left, there].map(|peers| {
             peers
                 .iter()
@@ -202,11 +206,11 @@ impl Cluster {
         Ok(self.exec.run(Lane::Disk, move || lock(&file).save(&others)).await?)
     }
 
-    /// Saves the changed state.
+    /// Saves the changed state. `others` says of each node whether it has a place in the ring.
     async fn save_state(
         &self,
         tokens: Option<Vec<Token>>,
-        mut others: BTreeSet<NodeId>,
+        mut others: BTreeMap<NodeId, bool>,
         there: Vec<String>,
         left: Vec<String>,
     ) -> anyhow::Result<()> {
@@ -227,6 +231,10 @@ impl Cluster {
             if has_moved {
                 home.save_addresses(vec![own])?;
             }
+
+            // A node that never had tokens has no data, so it must not count as missing after a restart.
+            others.retain(|name, has_tokens| *has_tokens || home.others().contains(name));
+            let mut others: BTreeSet<NodeId> = others.into_keys().collect();
 
             // A node stays in this list until it is stored as forgotten, so that a crash in between does not lose its name.
             others.extend(&(&dropped & home.others()) - home.forgotten());

@@ -10,7 +10,8 @@ use grapevine_base::config::Config;
 use grapevine_base::runtime::env::{Env, Net, SystemClock, SystemNet, WallClock};
 use grapevine_gossip::endpoint::AsyncUdpSocket;
 use grapevine_gossip::identity::{ClusterKey, Invitation};
-use grapevine_gossip::membership::{State, View};
+use grapevine_gossip::membership::{Peer, Profile, State, View};
+use grapevine_gossip::ring::Token;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
@@ -246,6 +247,30 @@ async fn a_cluster_restarts_after_all_certificates_expire_and_rejects_old_invita
         sees(node, "both placed again", |view| placed(view, 2)).await;
     }
     assert!(invitation::ask(&env(&a), &guest, Duration::ZERO).await.is_err());
+}
+
+#[tokio::test]
+async fn a_restarted_node_expects_only_the_nodes_that_have_had_tokens() {
+    let place = NodeSetup::founder();
+    let cluster = place.open().await.unwrap().unwrap();
+    let view = |nodes: [(&str, bool); 3]| {
+        Arc::new(View::new(nodes.into_iter().zip(1..).map(|((name, has_tokens), number): (_, u16)| Peer {
+            id: name.parse().unwrap(),
+            incarnation: 1,
+            address: ([127, 0, 0, 1], number).into(),
+            profile: Profile {
+                tokens: Vec::from_iter(has_tokens.then_some(Token(number.into()))),
+                ..cluster.settings.profile.clone()
+            },
+            live: true,
+        })))
+    };
+
+    assert!(cluster.on_view(view([("emptied", true), ("joined", false), ("joining", false)])).await);
+    assert!(cluster.on_view(view([("emptied", false), ("joined", true), ("joining", false)])).await);
+
+    let expected = Vec::from_iter(lock(&cluster.home).others().iter().map(ToString::to_string));
+    assert_eq!(expected, ["emptied", "joined"]);
 }
 
 #[tokio::test]
